@@ -51,7 +51,7 @@ impl Place<'_> {
     }
 
     fn key(&self, period: u64) -> Key {
-        Key::global(self.secret, KIND, &[self.namespace, self.principal, &period.to_string()])
+        Key::global(self.secret, KIND, &[self.namespace, self.principal, itoa::Buffer::new().format(period)])
     }
 }
 

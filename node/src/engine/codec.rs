@@ -57,11 +57,6 @@ impl Reader {
         Ok(number)
     }
 
-    pub(super) fn bytes(&mut self) -> Result<Bytes, Malformed> {
-        let length = usize::try_from(self.number()?).map_err(|_| Malformed)?;
-        self.take(length)
-    }
-
     pub(super) fn key(&mut self) -> Result<Key, Malformed> {
         let bytes = self.take(16)?;
         Ok(Key(bytes.as_ref().try_into().map_err(|_| Malformed)?))

@@ -1,9 +1,11 @@
 //! Where a session lives: a keyed hash of its id.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::sync::LazyLock;
 
 use blake3::hazmat::{ContextKey, HasherExt, hash_derive_key_context};
+use smallvec::SmallVec;
 
 /// A slice of the key space; placement works on these.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -22,8 +24,24 @@ impl Partition {
 /// The first two bytes come from a public hash of namespace and id, so that a
 /// client library can find the partition; the other fourteen from a keyed hash,
 /// so that nothing on a disk or on a wire between nodes leads back to an id.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Key(pub [u8; 16]);
+
+impl Ord for Key {
+    /// The order of the bytes, without a call of `memcmp` for each step of a search.
+    fn cmp(&self, other: &Self) -> Ordering {
+        u128::from_be_bytes(self.0).cmp(&u128::from_be_bytes(other.0))
+    }
+}
+
+impl PartialOrd for Key {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+/// What is hashed. Short input takes less time in one piece than through a hasher.
+type Input = SmallVec<[u8; 128]>;
 
 const LOCATOR_CONTEXT: &str = "sojourn 2026-11 session locator v1";
 
@@ -38,10 +56,11 @@ impl Key {
     #[must_use]
     pub fn derive(secret: &[u8; 32], namespace: &str, session_id: &str) -> Self {
         let mut key = [0; 16];
-        key[..2].copy_from_slice(&locator(namespace, session_id));
-        let mut hasher = blake3::Hasher::new_keyed(secret);
-        hasher.update(namespace.as_bytes()).update(&[0]).update(session_id.as_bytes());
-        key[2..].copy_from_slice(&hasher.finalize().as_bytes()[..14]);
+        let mut input = Input::from_slice(namespace.as_bytes());
+        input.push(0);
+        input.extend_from_slice(session_id.as_bytes());
+        key[..2].copy_from_slice(&locator(&input));
+        key[2..].copy_from_slice(&blake3::keyed_hash(secret, &input).as_bytes()[..14]);
         Self(key)
     }
 
@@ -51,12 +70,13 @@ impl Key {
     pub fn global(secret: &[u8; 32], kind: &str, parts: &[&str]) -> Self {
         let mut key = [0; 16];
         key[..2].copy_from_slice(&GLOBAL);
-        let mut hasher = blake3::Hasher::new_keyed(secret);
+        let mut input = Input::new();
         for part in std::iter::once(&kind).chain(parts) {
             // With its length, so that no two lists of parts are the same bytes.
-            hasher.update(&(part.len() as u64).to_be_bytes()).update(part.as_bytes());
+            input.extend_from_slice(&(part.len() as u64).to_be_bytes());
+            input.extend_from_slice(part.as_bytes());
         }
-        key[2..].copy_from_slice(&hasher.finalize().as_bytes()[..14]);
+        key[2..].copy_from_slice(&blake3::keyed_hash(secret, &input).as_bytes()[..14]);
         Self(key)
     }
 
@@ -73,10 +93,8 @@ impl Key {
     }
 }
 
-fn locator(namespace: &str, session_id: &str) -> [u8; 2] {
-    let mut hasher = blake3::Hasher::new_from_context_key(&LOCATOR_KEY);
-    hasher.update(namespace.as_bytes()).update(&[0]).update(session_id.as_bytes());
-    let hash = hasher.finalize();
+fn locator(input: &[u8]) -> [u8; 2] {
+    let hash = blake3::Hasher::new_from_context_key(&LOCATOR_KEY).update(input).finalize();
     match [hash.as_bytes()[0], hash.as_bytes()[1]] {
         // In the same partition, whatever their number.
         GLOBAL => [0xff, 0xfe],

@@ -16,9 +16,9 @@ impl Shared {
     pub(super) fn replay(&self, blocks: impl Iterator<Item = u64>) -> Result<(), EngineError> {
         for number in blocks {
             let Some(block) = read_block(&*self.store, number)? else { continue };
-            for entry in &block.entries {
+            for entry in block.entries() {
                 let (_, cell) = self.cell_of(&entry.key)?;
-                self.replay_entry(cell, entry, number)?;
+                self.replay_entry(cell, &entry.to_entry(), number)?;
             }
         }
         Ok(())

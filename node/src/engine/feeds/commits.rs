@@ -1,6 +1,6 @@
 //! The writes committed at this node, for replication to push to peers.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use crate::engine::Engine;
 use crate::engine::log::LogEntry;
 
-/// A ring of the newest entries. Any number of readers follow it.
+/// The newest entries, until all readers have taken them.
 #[derive(Debug)]
 pub(in crate::engine) struct CommitRing {
     ring: Mutex<Ring>,
@@ -26,6 +26,22 @@ struct Ring {
     bytes: usize,
     /// The number of the first entry in the ring, counted from the start.
     first: u64,
+    /// For each reader the number of the entry that it takes next.
+    readers: BTreeMap<u64, u64>,
+}
+
+impl Ring {
+    fn end(&self) -> u64 {
+        self.first + self.entries.len() as u64
+    }
+
+    fn drop_while(&mut self, is_dropped: impl Fn(&Self) -> bool) {
+        while is_dropped(self) {
+            let Some((_, bytes)) = self.entries.pop_front() else { break };
+            self.bytes -= bytes;
+            self.first += 1;
+        }
+    }
 }
 
 impl CommitRing {
@@ -36,15 +52,15 @@ impl CommitRing {
     pub(in crate::engine) fn push(&self, entry: Arc<LogEntry>) {
         let (bytes, is_urgent) = (entry.bytes(), entry.ack);
         let mut ring = self.ring.lock();
+        // A reader waits only once it has taken everything.
+        let is_awaited = ring.readers.values().any(|next| *next == ring.end());
         ring.bytes += bytes;
         ring.entries.push_back((entry, bytes));
-        while ring.bytes > self.bytes_max {
-            let Some((_, bytes)) = ring.entries.pop_front() else { break };
-            ring.bytes -= bytes;
-            ring.first += 1;
-        }
+        ring.drop_while(|ring| ring.bytes > self.bytes_max);
         drop(ring);
-        self.grown.notify_waiters();
+        if is_awaited {
+            self.grown.notify_waiters();
+        }
         if is_urgent {
             // Also for a reader that only begins to wait.
             self.urgent.notify_one();
@@ -59,7 +75,7 @@ impl CommitRing {
 #[derive(Debug)]
 pub struct CommitFeed {
     commits: Arc<CommitRing>,
-    next: u64,
+    reader: u64,
     skipped: u64,
 }
 
@@ -73,10 +89,11 @@ impl Engine {
 
 impl CommitFeed {
     fn new(commits: Arc<CommitRing>) -> Self {
-        let ring = commits.ring.lock();
-        let next = ring.first + ring.entries.len() as u64;
+        let mut ring = commits.ring.lock();
+        let (reader, end) = (ring.readers.last_key_value().map_or(0, |(last, _)| last + 1), ring.end());
+        ring.readers.insert(reader, end);
         drop(ring);
-        Self { commits, next, skipped: 0 }
+        Self { commits, reader, skipped: 0 }
     }
 
     /// All entries since the last call; waits while there is none.
@@ -107,14 +124,20 @@ impl CommitFeed {
     }
 
     fn take(&mut self) -> Vec<Arc<LogEntry>> {
-        let ring = self.commits.ring.lock();
-        if self.next < ring.first {
-            self.skipped += ring.first - self.next;
-            self.next = ring.first;
-        }
-        let from = usize::try_from(self.next - ring.first).unwrap_or(usize::MAX);
-        let entries: Vec<_> = ring.entries.iter().skip(from).map(|(entry, _)| Arc::clone(entry)).collect();
-        self.next += entries.len() as u64;
+        let mut ring = self.commits.ring.lock();
+        let end = ring.end();
+        let next = ring.readers.insert(self.reader, end).unwrap_or(end);
+        self.skipped += ring.first.saturating_sub(next);
+        let from = usize::try_from(next.saturating_sub(ring.first)).unwrap_or(usize::MAX);
+        let entries = ring.entries.iter().skip(from).map(|(entry, _)| Arc::clone(entry)).collect();
+        let needed = ring.readers.values().copied().fold(end, u64::min);
+        ring.drop_while(|ring| ring.first < needed);
         entries
+    }
+}
+
+impl Drop for CommitFeed {
+    fn drop(&mut self) {
+        self.commits.ring.lock().readers.remove(&self.reader);
     }
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::engine::Engine;
-use crate::engine::log::{LogEntry, LogPlace, Run};
+use crate::engine::log::{EntryView, LogEntry, LogPlace, Run};
 use crate::engine::shared::Shared;
 use crate::session::{Origin, Partition, VersionVector};
 
@@ -85,12 +85,11 @@ impl Engine {
         let runs: BTreeMap<_, _> = runs.into_iter().filter(|(_, run)| run.block == number).collect();
         let count = shared.config.partition_count;
         if let Some(block) = shared.block(number).await {
-            let is_next = |entry: &&Arc<LogEntry>| {
+            let is_next = |entry: &EntryView<'_>| {
                 let run = runs.get(&entry.origin).filter(|_| entry.key.partition(count) == partition);
                 run.is_some_and(|run| (run.first..=run.last).contains(&entry.seq))
             };
-            beyond.entries =
-                block.entries.iter().filter(is_next).map(|entry| LogEntry::clone(entry)).collect();
+            beyond.entries = block.entries().filter(is_next).map(EntryView::to_entry).collect();
         }
         if beyond.entries.is_empty() {
             // The block has been dropped meanwhile, or the disk cannot read it.

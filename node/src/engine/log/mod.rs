@@ -15,8 +15,8 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 
-pub(super) use block::Block;
 pub use block::LogEntry;
+pub(super) use block::{Block, EntryView};
 pub(super) use index::{Index, Run};
 pub use place::LogPlace;
 
@@ -37,9 +37,7 @@ struct Progress {
 
 #[derive(Debug)]
 struct Blocks {
-    open: Vec<Arc<LogEntry>>,
-    open_bytes: usize,
-    open_number: u64,
+    open: Block,
     closed: VecDeque<Arc<Block>>,
     /// Closed blocks, until there is no room for them.
     recent: BTreeMap<u64, Arc<Block>>,
@@ -53,7 +51,6 @@ struct Blocks {
     written_bytes: u64,
     write_wanted: bool,
     sync_wanted: bool,
-    hlc: u64,
     failed: bool,
 }
 
@@ -75,9 +72,7 @@ impl Log {
         let progress = Progress { written: next, synced: next, failed: None };
         let disk_bytes = on_disk.values().sum();
         let blocks = Blocks {
-            open: Vec::new(),
-            open_bytes: 0,
-            open_number: next,
+            open: Block::new(next, hlc),
             closed: VecDeque::new(),
             recent: BTreeMap::new(),
             recent_bytes: 0,
@@ -87,7 +82,6 @@ impl Log {
             written_bytes: 0,
             write_wanted: false,
             sync_wanted: false,
-            hlc,
             failed: false,
         };
         Self {
@@ -104,23 +98,22 @@ impl Log {
 
     /// Adds an entry; says in which block it will be. Stamps above `hlc_max` are of a clock that was
     /// wrong: later blocks do not name them, or a start would wait for that time as long as there is a log.
-    pub(super) fn append(&self, entry: Arc<LogEntry>, hlc: u64, hlc_max: u64) -> Result<u64, EngineError> {
+    pub(super) fn append(&self, entry: &LogEntry, hlc: u64, hlc_max: u64) -> Result<u64, EngineError> {
         let mut blocks = self.blocks.lock();
         if blocks.failed {
             return Err(self.failure());
         }
-        if blocks.hlc > hlc_max && hlc <= hlc_max {
+        if blocks.open.hlc > hlc_max && hlc <= hlc_max {
             // The open block may hold a write with such a stamp.
             self.close(&mut blocks);
-            blocks.hlc = hlc;
+            blocks.open.hlc = hlc;
         }
         let bytes = entry.bytes();
         blocks.open.push(entry);
-        blocks.open_bytes += bytes;
         blocks.pending_bytes += bytes;
-        blocks.hlc = blocks.hlc.max(hlc);
-        let number = blocks.open_number;
-        let is_full = blocks.open_bytes >= self.block_bytes_max;
+        blocks.open.hlc = blocks.open.hlc.max(hlc);
+        let number = blocks.open.number;
+        let is_full = blocks.open.bytes() >= self.block_bytes_max;
         if is_full {
             self.close(&mut blocks);
         }
@@ -136,17 +129,15 @@ impl Log {
     pub(super) fn cut(&self) -> u64 {
         let mut blocks = self.blocks.lock();
         self.close(&mut blocks);
-        blocks.open_number
+        blocks.open.number
     }
 
     fn close(&self, blocks: &mut Blocks) {
         if blocks.open.is_empty() {
             return;
         }
-        let entries = std::mem::take(&mut blocks.open);
-        let block = Arc::new(Block { number: blocks.open_number, hlc: blocks.hlc, entries });
-        blocks.open_number += 1;
-        blocks.recent_bytes += std::mem::take(&mut blocks.open_bytes);
+        let block = Arc::new(blocks.open.close());
+        blocks.recent_bytes += block.bytes();
         blocks.recent.insert(block.number, Arc::clone(&block));
         blocks.closed.push_back(block);
     }
@@ -171,9 +162,10 @@ impl Log {
         }
     }
 
-    /// Whether the disk keeps up.
+    /// Whether the disk takes writes, and keeps up.
     pub(super) fn has_room(&self) -> bool {
-        self.blocks.lock().pending_bytes < self.pending_bytes_max
+        let blocks = self.blocks.lock();
+        !blocks.failed && blocks.pending_bytes < self.pending_bytes_max
     }
 
     /// Waits until a block survives a power loss.
@@ -208,7 +200,7 @@ impl Log {
     /// The number of the newest entry's block, or of the one before the first.
     pub(super) fn newest(&self) -> Option<u64> {
         let blocks = self.blocks.lock();
-        if blocks.open.is_empty() { blocks.open_number.checked_sub(1) } else { Some(blocks.open_number) }
+        if blocks.open.is_empty() { blocks.open.number.checked_sub(1) } else { Some(blocks.open.number) }
     }
 
     /// Resolves when there is something to write before the next interval.
@@ -245,8 +237,8 @@ impl Log {
     /// A block that is still in memory.
     pub(super) fn in_memory(&self, number: u64) -> Option<Arc<Block>> {
         let blocks = self.blocks.lock();
-        if number == blocks.open_number {
-            return Some(Arc::new(Block { number, hlc: blocks.hlc, entries: blocks.open.clone() }));
+        if number == blocks.open.number {
+            return Some(Arc::new(blocks.open.clone()));
         }
         blocks.recent.get(&number).cloned()
     }
@@ -275,7 +267,7 @@ pub(super) fn read_block(store: &dyn Store, number: u64) -> Result<Option<Block>
 }
 
 pub(super) fn decode_block(number: u64, bytes: Vec<u8>) -> Result<Block, StoreError> {
-    Block::decode(number, bytes.into()).map_err(|error| StoreError::Corrupt {
+    Block::decode(number, &bytes).map_err(|error| StoreError::Corrupt {
         place: format!("log block {number}"),
         detail: error.to_string(),
     })

@@ -4,20 +4,21 @@ use std::sync::Arc;
 
 use tokio::sync::futures::Notified;
 
-use super::{Log, LogEntry};
+use super::{EntryView, Log, LogEntry};
 
 /// A place in this start's log, between two entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogPlace {
     block: u64,
-    index: usize,
+    /// Within the encoded entries of the block.
+    offset_bytes: usize,
 }
 
 impl Log {
     /// The place after the newest entry.
     pub(in crate::engine) fn end(&self) -> LogPlace {
         let blocks = self.blocks.lock();
-        LogPlace { block: blocks.open_number, index: blocks.open.len() }
+        LogPlace { block: blocks.open.number, offset_bytes: blocks.open.encoded_entries().len() }
     }
 
     /// Resolves after the next entry.
@@ -40,20 +41,20 @@ impl Log {
         let blocks = self.blocks.lock();
         let (mut entries, mut place) = (Vec::new(), place);
         loop {
-            let is_open = place.block == blocks.open_number;
+            let is_open = place.block == blocks.open.number;
             let held = match blocks.recent.get(&place.block) {
-                _ if is_open => &blocks.open,
-                Some(block) => &block.entries,
+                _ if is_open => blocks.open.encoded_entries(),
+                Some(block) => block.encoded_entries(),
                 None => return None,
             };
-            let wanted = held.iter().skip(place.index).take(items_max - entries.len());
-            let before = entries.len();
-            entries.extend(wanted.cloned());
-            place.index += entries.len() - before;
+            let mut rest = held.get(place.offset_bytes..)?;
+            let wanted = std::iter::from_fn(|| EntryView::take(&mut rest)).take(items_max - entries.len());
+            entries.extend(wanted.map(|entry| Arc::new(entry.to_entry())));
+            place.offset_bytes = held.len() - rest.len();
             if is_open || entries.len() == items_max {
                 return Some((entries, place));
             }
-            place = LogPlace { block: place.block + 1, index: 0 };
+            place = LogPlace { block: place.block + 1, offset_bytes: 0 };
         }
     }
 }

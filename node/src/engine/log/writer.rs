@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Block, Blocks, Log, LogEntry, read_block};
+use super::{Block, Blocks, EntryView, Log, read_block};
 use crate::store::keys::{BlockKey, StoreKey};
 use crate::store::{Batch, Store, StoreError, Tree};
 
@@ -81,10 +81,11 @@ impl Log {
         &self,
         store: &dyn Store,
         number: u64,
-        stays: impl Fn(&LogEntry) -> bool,
+        stays: impl Fn(&EntryView<'_>) -> bool,
     ) -> Result<(), StoreError> {
-        let Some(mut block) = read_block(store, number)? else { return Ok(()) };
-        block.entries.retain(|entry| stays(entry));
+        let Some(whole) = read_block(store, number)? else { return Ok(()) };
+        let mut block = Block::new(number, whole.hlc);
+        whole.entries().filter(stays).for_each(|entry| block.push(&entry.to_entry()));
         let bytes = block.encode();
         let mut blocks = self.blocks.lock();
         if let Some(recent) = blocks.recent.remove(&number) {
@@ -119,7 +120,7 @@ impl Log {
                 blocks.disk_bytes -= size;
                 batch.remove(Tree::Log, BlockKey(number).encode());
             }
-            let first = blocks.on_disk.first_key_value().map_or(blocks.open_number, |(number, _)| *number);
+            let first = blocks.on_disk.first_key_value().map_or(blocks.open.number, |(number, _)| *number);
             drop(blocks);
             if batch.changes.is_empty() {
                 return Ok(oldest_left);

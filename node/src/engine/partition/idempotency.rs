@@ -1,12 +1,12 @@
 //! PURE. Remembers for a while the outcomes of writes that were made with an idempotency key.
 
-use std::collections::{HashMap, VecDeque};
-use std::hash::{BuildHasherDefault, Hasher};
+use std::collections::VecDeque;
 
+use hashbrown::HashTable;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 use crate::engine::command::Reply;
-use crate::session::{Dot, Key};
+use crate::session::{Dot, Key, Origin, ReplicaId};
 
 /// The outcome of a write; a retry gets the same answer as the first call.
 #[derive(Debug, Clone)]
@@ -20,68 +20,60 @@ pub(in crate::engine) struct Outcome {
 /// An outcome in little memory: most writes have an entry in the log, and nothing to answer but that they were made.
 #[derive(Debug)]
 enum Kept {
-    Created(Dot, u64),
-    Updated(Dot, u64),
+    Logged { is_created: bool, replica: ReplicaId, incarnation: u32, seq: u64, block: u64 },
     Other(Box<Outcome>),
 }
 
 impl Kept {
     fn new(outcome: Outcome) -> Self {
         match outcome {
-            Outcome { reply: Reply::Created, dot: Some(dot), block: Some(block) } => {
-                Self::Created(dot, block)
-            }
-            Outcome { reply: Reply::Updated, dot: Some(dot), block: Some(block) } => {
-                Self::Updated(dot, block)
+            Outcome { reply: Reply::Created | Reply::Updated, dot: Some(dot), block: Some(block) } => {
+                let Dot { origin: Origin { replica, incarnation }, seq } = dot;
+                Self::Logged { is_created: outcome.reply == Reply::Created, replica, incarnation, seq, block }
             }
             other => Self::Other(Box::new(other)),
         }
     }
 
     fn outcome(&self) -> Outcome {
-        let logged = |reply, dot, block| Outcome { reply, dot: Some(dot), block: Some(block) };
-        match self {
-            Self::Created(dot, block) => logged(Reply::Created, *dot, *block),
-            Self::Updated(dot, block) => logged(Reply::Updated, *dot, *block),
-            Self::Other(other) => (**other).clone(),
+        match *self {
+            Self::Logged { is_created, replica, incarnation, seq, block } => Outcome {
+                reply: if is_created { Reply::Created } else { Reply::Updated },
+                dot: Some(Dot { origin: Origin { replica, incarnation }, seq }),
+                block: Some(block),
+            },
+            Self::Other(ref other) => (**other).clone(),
         }
     }
+}
+
+#[derive(Debug)]
+struct Item {
+    call: u128,
+    since_ms: u64,
+    kept: Kept,
 }
 
 /// The outcomes of one partition, bounded in number and age.
 ///
 /// An item holds a hash in place of the idempotency key, so the number bounds the memory too: about
-/// 100 bytes an item.
+/// 60 bytes an item.
 #[derive(Debug)]
 pub(in crate::engine) struct Window {
-    /// Looked up and never walked through: nothing depends on its order.
-    outcomes: HashMap<u128, Kept, BuildHasherDefault<OfHash>>,
-    order: VecDeque<(u64, u128)>,
+    /// The oldest first.
+    items: VecDeque<Item>,
+    /// The number of the oldest item. Numbers wrap around.
+    first: u32,
+    /// The numbers of the items by their calls. Looked up and never walked through: nothing depends on its order. Calls
+    /// that collide on purpose cost a look at each item at most.
+    numbers: HashTable<u32>,
     items_max: usize,
     age_max_ms: u64,
 }
 
-/// Hashes what is a hash already. Calls that collide on purpose cost a look at each outcome of the window at most.
-#[derive(Debug, Default)]
-struct OfHash(u64);
-
-impl Hasher for OfHash {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 = xxh3_64(bytes);
-    }
-
-    fn write_u128(&mut self, hash: u128) {
-        self.0 = hash as u64;
-    }
-}
-
 impl Window {
     pub(in crate::engine) fn new(items_max: usize, age_max_ms: u64) -> Self {
-        Self { outcomes: HashMap::default(), order: VecDeque::new(), items_max, age_max_ms }
+        Self { items: VecDeque::new(), first: 0, numbers: HashTable::new(), items_max, age_max_ms }
     }
 
     /// Identifies a call by its session and idempotency key.
@@ -92,42 +84,45 @@ impl Window {
     /// The outcome of the first such call, if it is still remembered.
     pub(in crate::engine) fn find(&mut self, call: u128, now_ms: u64) -> Option<Outcome> {
         self.forget_old(now_ms);
-        self.outcomes.get(&call).filter(|_| !planted!(RetryAppliesTwice)).map(Kept::outcome)
+        let item = |number: &u32| self.items.get(number.wrapping_sub(self.first) as usize);
+        let found = self.numbers.iter_hash(call as u64).filter_map(item).find(|item| item.call == call);
+        found.filter(|_| !planted!(RetryAppliesTwice)).map(|item| item.kept.outcome())
     }
 
+    /// Remembers a call that [`Self::find`] has not found.
     pub(in crate::engine) fn remember(&mut self, call: u128, outcome: Outcome, now_ms: u64) {
         if self.items_max == 0 {
             return;
         }
-        while self.order.len() >= self.items_max {
+        while self.items.len() >= self.items_max {
             self.forget_first();
         }
-        if self.outcomes.insert(call, Kept::new(outcome)).is_none() {
-            self.order.push_back((now_ms, call));
-        }
+        let Self { items, first, numbers, .. } = self;
+        let number = first.wrapping_add(items.len() as u32);
+        items.push_back(Item { call, since_ms: now_ms, kept: Kept::new(outcome) });
+        let hash =
+            |number: &u32| items.get(number.wrapping_sub(*first) as usize).map_or(0, |it| it.call as u64);
+        numbers.insert_unique(call as u64, number, hash);
     }
 
     fn forget_old(&mut self, now_ms: u64) {
-        while self
-            .order
-            .front()
-            .is_some_and(|(since_ms, _)| since_ms.saturating_add(self.age_max_ms) < now_ms)
-        {
+        while self.items.front().is_some_and(|item| item.since_ms.saturating_add(self.age_max_ms) < now_ms) {
             self.forget_first();
         }
     }
 
     fn forget_first(&mut self) {
-        if let Some((_, call)) = self.order.pop_front() {
-            self.outcomes.remove(&call);
+        let Some(item) = self.items.pop_front() else { return };
+        if let Ok(entry) = self.numbers.find_entry(item.call as u64, |number| *number == self.first) {
+            entry.remove();
         }
+        self.first = self.first.wrapping_add(1);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::session::Origin;
 
     fn outcome() -> Outcome {
         Outcome { reply: Reply::Updated, dot: None, block: None }
@@ -135,7 +130,7 @@ mod tests {
 
     #[test]
     fn forgets_by_age_and_by_number() {
-        let mut window = Window::new(2, 100);
+        let mut window = Window { first: u32::MAX - 1, ..Window::new(2, 100) };
         let calls: Vec<u128> = (0u8..3).map(|n| Window::call(&Key([n; 16]), b"retry")).collect();
         window.remember(calls[0], outcome(), 0);
         assert!(window.find(calls[0], 100).is_some());
@@ -145,7 +140,7 @@ mod tests {
         }
         assert!(window.find(calls[0], 200).is_none());
         assert!(window.find(calls[1], 200).is_some());
-        assert_eq!(window.order.len(), 2);
+        assert_eq!((window.items.len(), window.numbers.len()), (2, 2));
     }
 
     #[test]
@@ -156,7 +151,7 @@ mod tests {
         for (call, reply) in [Reply::Created, Reply::Updated, Reply::Merged, revoked].into_iter().enumerate()
         {
             for (dot, block) in [(Some(dot), Some(3)), (None, None)] {
-                window.outcomes.clear();
+                window.forget_first();
                 window.remember(call as u128, Outcome { reply: reply.clone(), dot, block }, 0);
                 let found =
                     window.find(call as u128, 0).map(|outcome| (outcome.reply, outcome.dot, outcome.block));

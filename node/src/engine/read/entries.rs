@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::engine::Engine;
 use crate::engine::error::Truncated;
-use crate::engine::log::{Block, LogEntry, Run, read_block};
+use crate::engine::log::{Block, EntryView, LogEntry, Run, read_block};
 use crate::engine::shared::Shared;
 use crate::session::{Origin, Partition};
 
@@ -74,14 +74,14 @@ impl Shared {
     /// The entries of a run; none if the block lacks one of them.
     fn pick(&self, block: &Block, partition: Partition, origin: Origin, run: Run) -> Option<Vec<LogEntry>> {
         let count = self.config.partition_count;
-        let wanted = |entry: &&Arc<LogEntry>| {
+        let wanted = |entry: &EntryView<'_>| {
             entry.origin == origin
                 && (run.first..=run.last).contains(&entry.seq)
                 && entry.key.partition(count) == partition
         };
-        let found: BTreeMap<u64, &Arc<LogEntry>> =
-            block.entries.iter().filter(wanted).map(|entry| (entry.seq, entry)).collect();
+        let found: BTreeMap<u64, EntryView<'_>> =
+            block.entries().filter(wanted).map(|entry| (entry.seq, entry)).collect();
         let is_whole = found.len() as u64 == run.last - run.first + 1;
-        is_whole.then(|| found.into_values().map(|entry| LogEntry::clone(entry)).collect())
+        is_whole.then(|| found.into_values().map(EntryView::to_entry).collect())
     }
 }

@@ -1,7 +1,7 @@
 //! Reads what the log holds of one session.
 
 use crate::engine::Engine;
-use crate::engine::log::LogEntry;
+use crate::engine::log::{EntryView, LogEntry};
 use crate::engine::shared::Shared;
 use crate::session::{Key, Partition};
 
@@ -15,8 +15,8 @@ impl Engine {
         let mut found = Vec::new();
         for number in shared.newest_blocks(key.partition(shared.config.partition_count)) {
             let Some(block) = shared.block(number).await else { continue };
-            let of_session = block.entries.iter().filter(|entry| entry.key == key);
-            found.extend(of_session.map(|entry| LogEntry::clone(entry)));
+            let of_session = block.entries().filter(|entry| entry.key == key);
+            found.extend(of_session.map(EntryView::to_entry));
         }
         found
     }

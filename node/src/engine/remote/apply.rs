@@ -176,7 +176,7 @@ impl Shared {
             Err(error) => return Ok(self.refuse(partition, entry, error.to_string())),
         };
         let entry = Arc::new(entry.clone());
-        let block = self.log.append(Arc::clone(&entry), hlc, u64::MAX)?;
+        let block = self.log.append(&entry, hlc, u64::MAX)?;
         if partition.vectors.add(dot) != Added::New {
             return Ok(Outcome::Known);
         }

@@ -34,7 +34,12 @@ fn on_disk(engine: &Engine) -> (usize, usize) {
     let blocks = shared.store.scan(Tree::Log, &blocks.from, &blocks.to, 1_000).unwrap();
     let entries = blocks.iter().flat_map(|(place, _)| {
         let number = u64::from_be_bytes(place[..].try_into().unwrap());
-        read_block(&*shared.store, number).unwrap().unwrap().entries
+        read_block(&*shared.store, number)
+            .unwrap()
+            .unwrap()
+            .entries()
+            .map(|entry| entry.to_entry())
+            .collect::<Vec<_>>()
     });
     (records, entries.filter(|entry| engine.partition(&entry.key) == P).count())
 }

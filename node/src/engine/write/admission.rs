@@ -39,7 +39,7 @@ impl Shared {
 
     /// Whether a write is admitted at once.
     pub(super) fn has_room(&self) -> bool {
-        self.writable().is_ok() && self.log.has_room() && self.has_room_for_records()
+        self.replica.load(Ordering::Acquire) != 0 && self.log.has_room() && self.has_room_for_records()
     }
 
     fn has_room_for_records(&self) -> bool {
@@ -49,6 +49,9 @@ impl Shared {
     /// Waits while log entries or changed records that are not yet on disk take too much memory.
     /// Fails if writes are not admitted.
     pub(in crate::engine) async fn wait_for_room(&self) -> Result<(), EngineError> {
+        if self.has_room() {
+            return Ok(());
+        }
         self.writable()?;
         self.log.wait_for_room().await?;
         self.checkpointed_until(|| self.has_room_for_records()).await

@@ -88,7 +88,7 @@ impl Shared {
             self.ahead_max_ms().map_or(u64::MAX, |ahead_ms| from_wall_ms(now_ms.saturating_add(ahead_ms)));
         // The last call that can fail, and it fails before it appends: memory and log change
         // together.
-        let block = self.log.append(Arc::clone(&entry), hlc, hlc_max)?;
+        let block = self.log.append(&entry, hlc, hlc_max)?;
         partition.vectors.add(dot);
         partition.index.add(dot, block);
         partition.logged(block);
