@@ -51,7 +51,8 @@ plants! {
         // Fast ways.
         ExcerptKeepsTheLastUse "excerpt-keeps-the-last-use" "A use that is noted on an excerpt of a record does not reach the record.",
         DeltaForgetsTheLast "delta-forgets-the-last" "The second delta of a large record lacks what the first one had (I1).",
-        ClearedStays "cleared-stays" "Of whom nothing had ended once, nothing ends later (I7).",
+        FilterMissesLogouts "cleared-stays" "A logout everywhere does not reach the filter of principals (I7).",
+        FilterIsEmptyAtStart "filter-is-empty-at-start" "The filter of principals is trusted before the disk was read (I7).",
         // Session.
         MergeForgetsSets "merge-forgets-sets" "A session that has a set takes over nobody else's sets (I1).",
         FirstValueStays "first-value-stays" "Of concurrent values the one that came first stays, so replicas differ (I1).",

@@ -96,10 +96,11 @@ impl Handler {
         let Some(body) = session.body().filter(|_| liveness == Liveness::Live) else {
             return Ok((liveness, None));
         };
+        let auth = body.auth.lowest_privilege().and_then(|write| write.value.as_ref()).map(Into::into);
         let facts = Facts {
             target,
             namespace: &session.birth.namespace,
-            auth: body.auth.lowest_privilege().and_then(|write| write.value.as_ref()),
+            auth: auth.as_ref(),
             created_ms: session.birth.created.wall_ms(),
             last_seen_ms: body.last_seen_ms,
         };

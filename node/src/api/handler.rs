@@ -88,7 +88,8 @@ impl Handler {
         answer: impl FnOnce() -> Option<T>,
         error_of: impl Fn(&T) -> Option<&pb::Error>,
     ) -> Option<T> {
-        if self.coordinator.refuse_if_unready().is_err() {
+        // Whether the clock can be trusted is asked where it is read.
+        if !self.coordinator.readiness.is_ready() {
             return None;
         }
         let began = self.coordinator.env.clock.monotonic();

@@ -88,8 +88,9 @@ pub(super) fn check_adopted_id(id: &str, allowed: bool) -> Result<(), Failure> {
 }
 
 fn check_characters(field: &str, id: &str, least: usize) -> Result<(), Failure> {
+    // The separator is the last visible character. Without an early end, many bytes are checked at a time.
     let valid = (least..=ID_BYTES_MAX).contains(&id.len())
-        && id.bytes().all(|byte| byte.is_ascii_graphic() && byte != SEPARATOR as u8);
+        && id.bytes().fold(true, |valid, byte| valid & (b'!'..SEPARATOR as u8).contains(&byte));
     if valid {
         return Ok(());
     }

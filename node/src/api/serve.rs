@@ -1,6 +1,5 @@
 //! Calls about a session that this node holds: message → coordinator → message.
 
-use bytes::Bytes;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
@@ -18,7 +17,7 @@ use crate::session::{DecodeError, Key, SecretHash};
 impl Handler {
     /// A read that is answered from memory, or `None`.
     pub(super) fn get_now(&self, request: &pb::GetRequest) -> Option<Reply> {
-        let show = |record: LiveRecord<'_>, token, key: &Key| {
+        let show = |record: LiveRecord<'_>, token: &[u8], key: &Key| {
             Ok(convert::read_answer(ReadAnswer::of(record, token)?, key, self.replica_id()))
         };
         Some(self.read_now(request, show)?.map_or_else(Reply::Error, Reply::Get))
@@ -28,11 +27,11 @@ impl Handler {
     pub(super) fn read_now<T>(
         &self,
         request: &pb::GetRequest,
-        show: impl FnOnce(LiveRecord<'_>, Bytes, &Key) -> Result<T, DecodeError>,
+        show: impl FnOnce(LiveRecord<'_>, &[u8], &Key) -> Result<T, DecodeError>,
     ) -> Option<Result<T, pb::Error>> {
         let target = self.target_here(&request.namespace, &request.session_id)?;
         let options = convert::read_options(request.options.clone()).ok()?;
-        let show = |record: LiveRecord<'_>, token| show(record, token, &target.key);
+        let show = |record: LiveRecord<'_>, token: &[u8]| show(record, token, &target.key);
         let answer = self.coordinator.read_record_now(&request.namespace, &options, target, show)?;
         Some(answer.map_err(Failure::into_error))
     }

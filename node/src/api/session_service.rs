@@ -53,7 +53,7 @@ impl Sessions {
             span.in_scope(|| self.handler.refusal(caller, &call).or_else(|| self.handler.call_now(&call)));
         let reply = match now {
             Some(reply) => reply,
-            None => self.handler.call_of(caller, call, timeout, Hop::First).instrument(span).await,
+            None => Box::pin(self.handler.call_of(caller, call, timeout, Hop::First).instrument(span)).await,
         };
         match reply {
             Reply::Error(error) => Err(status::status(error)),

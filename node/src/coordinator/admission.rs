@@ -18,17 +18,17 @@ impl Coordinator {
         timeout: Option<Duration>,
         call: impl FnOnce(Deadline) -> Outcome,
     ) -> Result<T, Failure> {
-        let _permit = self.permit()?;
+        let (_permit, _) = self.permit()?;
         self.in_time(timeout, call).await
     }
 
-    /// A place for one more call.
-    pub(super) fn permit(&self) -> Result<SemaphorePermit<'_>, Failure> {
+    /// A place for one more call, and the wall clock in milliseconds.
+    pub(super) fn permit(&self) -> Result<(SemaphorePermit<'_>, u64), Failure> {
         let permit = self.permits.try_acquire();
         // Only now: a node that stops is made unready first, and then waits for all permits. So no write is taken
         // after the last one has been saved.
-        self.refuse_if_unready()?;
-        permit.map_err(|_| {
+        let now_ms = self.ready_wall_ms()?;
+        permit.map(|permit| (permit, now_ms)).map_err(|_| {
             let message = "too many calls are under way in this node (api.calls_max)";
             Failure::new(Reason::Overloaded, message)
         })
@@ -53,9 +53,13 @@ impl Coordinator {
     /// # Errors
     /// The node is starting or stopping, or its clock cannot be trusted.
     pub fn refuse_if_unready(&self) -> Result<(), Failure> {
-        self.engine.trusted_wall_ms()?;
+        self.ready_wall_ms().map(drop)
+    }
+
+    fn ready_wall_ms(&self) -> Result<u64, Failure> {
+        let now_ms = self.engine.trusted_wall_ms()?;
         if self.readiness.is_ready() {
-            return Ok(());
+            return Ok(now_ms);
         }
         Err(Failure::new(Reason::NotReady, "this node is starting or stopping"))
     }

@@ -29,7 +29,12 @@ impl CausalToken {
     /// For an answer.
     #[must_use]
     pub fn encode(partition: Partition, vector: &VersionVector) -> Bytes {
-        let mut token = Vec::with_capacity(4 + vector.dots.len() * 8);
+        Bytes::copy_from_slice(&Self::encoded(partition, vector))
+    }
+
+    /// The same, for a caller that copies it into an answer.
+    pub(super) fn encoded(partition: Partition, vector: &VersionVector) -> Vec<u8> {
+        let mut token = Vec::with_capacity(8 + vector.dots.len() * 12);
         token.push(VERSION);
         put(&mut token, partition.0.into());
         put(&mut token, vector.dots.len() as u64);
@@ -38,7 +43,7 @@ impl CausalToken {
             put(&mut token, origin.incarnation.into());
             put(&mut token, *seq);
         }
-        token.into()
+        token
     }
 
     /// From a call.

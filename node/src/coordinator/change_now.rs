@@ -33,9 +33,9 @@ impl Coordinator {
         target: Target,
         command: impl FnOnce(LiveRecord<'_>) -> Option<Command>,
     ) -> Option<Written> {
-        let _permit = self.permit().ok()?;
-        let policy = self.records.policy_now(namespace)?.ok()?;
-        let options = options.clone().with_levels_of(&policy);
+        let (_permit, now_ms) = self.permit().ok()?;
+        let in_force = self.records.policy_now(namespace)?.ok()?;
+        let options = options.clone().with_levels_of(&in_force.policy);
         if !options.causal_token.is_empty()
             || options.consistency.unwrap_or_default() != Consistency::LocalOne
             || options.durability.unwrap_or_default() == Durability::Synced && most != Durability::Synced
@@ -44,13 +44,15 @@ impl Coordinator {
             return None;
         }
         let state = self.engine.state_now(target.key)??;
-        let command = command(self.changeable_now(&state, target, &policy)?)?;
+        let command = command(self.changeable_now(&state, target, &in_force.policy, now_ms)?)?;
+        // The engine changes a record in place if nobody else holds it.
+        drop(state);
         match &command {
             Command::Update(update) if update.changes.set_auth.is_none() => {}
             Command::Touch => {}
             _ => return None,
         }
-        let terms = Terms { options, limits: Some(policy.limits(&self.limits).into()), ..Terms::default() };
+        let terms = Terms { options, limits: Some(in_force.limits.clone()), ..Terms::default() };
         let options = terms.execute_options(target);
         let (committed, block) = self.engine.execute_now(target.key, &command, &options)?;
         self.counters.add_write();
@@ -64,8 +66,8 @@ impl Coordinator {
         state: &'r Bytes,
         target: Target,
         policy: &Policy,
+        now_ms: u64,
     ) -> Option<LiveRecord<'r>> {
-        let now_ms = self.engine.trusted_wall_ms().ok()?;
         let view = SessionView::open(state, &self.decode_limits).ok()?;
         if view.liveness(now_ms) != Liveness::Live
             || view.judge_id(&target.shown, now_ms) != IdVerdict::Current

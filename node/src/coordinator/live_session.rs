@@ -4,7 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
-use crate::session::{AuthBlock, DecodeError, SecretHash, SessionView, Value};
+use crate::session::{AuthBlock, AuthView, DecodeError, SecretHash, SessionView, Value};
 
 /// A live session with every conflict resolved.
 #[derive(Clone, PartialEq)]
@@ -54,7 +54,7 @@ impl LiveSession {
 
     fn with_login(
         view: SessionView<'_>,
-        auth: Option<AuthBlock>,
+        auth: Option<AuthView<'_>>,
         attributes: &[String],
     ) -> Result<Self, DecodeError> {
         let mut session = Self {
@@ -66,7 +66,7 @@ impl LiveSession {
             expires_at_ms: view.expires_at_ms(),
             rotated_at_ms: rotated_at_ms(&view),
             id: view.ids().current_secret(),
-            auth,
+            auth: auth.map(AuthBlock::from),
             attributes: Vec::new(),
             counters: Vec::new(),
             sets: Vec::new(),
@@ -90,7 +90,7 @@ pub(crate) struct LiveRecord<'r> {
     /// Without the login.
     pub(crate) view: SessionView<'r>,
     /// The login that holds.
-    pub(crate) auth: Option<AuthBlock>,
+    pub(crate) auth: Option<AuthView<'r>>,
     /// As [`LiveSession::expires_at_ms`].
     pub(crate) expires_at_ms: u64,
     /// The id that was shown has been replaced, and is accepted only for a while.

@@ -1,7 +1,7 @@
 //! PURE. What a read demands of the login of its session.
 
 use super::ReadOptions;
-use crate::session::AuthBlock;
+use crate::session::AuthView;
 use crate::status::{Failure, Reason};
 
 impl ReadOptions {
@@ -9,7 +9,7 @@ impl ReadOptions {
     ///
     /// # Errors
     /// Says what is missing: a login, its level, or its age.
-    pub(super) fn check_login(&self, auth: Option<&AuthBlock>, now_ms: u64) -> Result<(), Failure> {
+    pub(super) fn check_login(&self, auth: Option<&AuthView<'_>>, now_ms: u64) -> Result<(), Failure> {
         if self.login_level_min == 0 && self.login_age_ms_max.is_none() {
             return Ok(());
         }
@@ -39,6 +39,7 @@ impl ReadOptions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::session::AuthBlock;
 
     #[test]
     fn a_read_says_what_is_missing() {
@@ -58,7 +59,7 @@ mod tests {
             (demand(2, Some(500)), Some(login(2)), 1_501, Some("age")),
             (demand(2, Some(500)), Some(login(2)), 900, None),
         ] {
-            let refused = options.check_login(auth.as_ref(), now_ms).err();
+            let refused = options.check_login(auth.as_ref().map(AuthView::from).as_ref(), now_ms).err();
             assert_eq!(refused.as_ref().and_then(|it| it.fact("missing")), missing);
         }
     }

@@ -128,7 +128,12 @@ impl Coordinator {
     pub fn new(parts: CoordinatorParts) -> Self {
         let partition_count = parts.membership.borrow().layout.partition_count;
         Self {
-            records: Records::new(parts.engine.clone(), parts.lookups.clone(), parts.key_secret),
+            records: Records::new(
+                parts.engine.clone(),
+                parts.lookups.clone(),
+                parts.key_secret,
+                parts.limits.clone(),
+            ),
             engine: parts.engine,
             replicas: parts.replicas,
             lookups: parts.lookups,

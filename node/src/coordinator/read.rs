@@ -53,25 +53,28 @@ impl Coordinator {
         namespace: &str,
         options: &ReadOptions,
         target: Target,
-        show: impl FnOnce(LiveRecord<'_>, Bytes) -> Result<T, DecodeError>,
+        show: impl FnOnce(LiveRecord<'_>, &[u8]) -> Result<T, DecodeError>,
     ) -> Option<Result<T, Failure>> {
         if !options.causal_token.is_empty() || options.asks_staleness() {
             return None;
         }
-        let policy = self.records.policy_now(namespace)?.ok()?;
-        if options.level(&policy) != Consistency::LocalOne {
+        let (in_force, now_ms) =
+            (self.records.policy_now(namespace)?.ok()?, self.engine.trusted_wall_ms().ok()?);
+        if options.level(&in_force.policy) != Consistency::LocalOne {
             return None;
         }
         let answer = match self.engine.read_now(target.key)? {
-            Some(Record { state, vector }) => match self.live_now(&state, target, &policy)? {
-                Ok(record) => options.check_login(record.auth.as_ref(), record.now_ms).and_then(|()| {
-                    let token = CausalToken::encode(target.partition, &vector);
-                    show(record.only(&options.attributes), token).map_err(Failure::from)
-                }),
-                // Others are asked first.
-                Err(failure) if failure.reason() == Reason::SessionNotFound => return None,
-                Err(failure) => Err(failure),
-            },
+            Some(Record { state, vector }) => {
+                match self.live_now(&state, target, &in_force.policy, now_ms)? {
+                    Ok(record) => options.check_login(record.auth.as_ref(), record.now_ms).and_then(|()| {
+                        let token = CausalToken::encoded(target.partition, &vector);
+                        show(record.only(&options.attributes), &token).map_err(Failure::from)
+                    }),
+                    // Others are asked first.
+                    Err(failure) if failure.reason() == Reason::SessionNotFound => return None,
+                    Err(failure) => Err(failure),
+                }
+            }
             // Others are asked first, unless that has just been done or cannot be done now.
             None => Err(self.lookups.known(&(target.key, target.shown))?.into()),
         };
@@ -86,12 +89,13 @@ impl Coordinator {
         target: Target,
         show: impl FnOnce(LiveRecord<'_>) -> Result<T, DecodeError>,
     ) -> Option<T> {
-        let policy = self.records.policy_now(namespace)?.ok()?;
-        if ReadOptions::default().level(&policy) != Consistency::LocalOne {
+        let (in_force, now_ms) =
+            (self.records.policy_now(namespace)?.ok()?, self.engine.trusted_wall_ms().ok()?);
+        if ReadOptions::default().level(&in_force.policy) != Consistency::LocalOne {
             return None;
         }
         let state = self.engine.state_now(target.key)??;
-        let shown = show(self.live_now(&state, target, &policy)?.ok()?).ok()?;
+        let shown = show(self.live_now(&state, target, &in_force.policy, now_ms)?.ok()?).ok()?;
         self.counters.add_reads(1);
         Some(shown)
     }
@@ -122,7 +126,7 @@ impl Coordinator {
             }
             shown => shown?,
         };
-        options.check_login(shown.session.auth.as_ref(), shown.now_ms)?;
+        options.check_login(shown.session.auth.as_ref().map(Into::into).as_ref(), shown.now_ms)?;
         let staleness = freshness.map(|freshness| self.staleness(freshness, &shown.session)).transpose()?;
         let mut answer = answer(shown, CausalToken::encode(target.partition, &vector));
         answer.staleness = staleness.unwrap_or_default();
@@ -195,8 +199,9 @@ impl Coordinator {
         state: &'r Bytes,
         target: Target,
         policy: &Policy,
+        now_ms: u64,
     ) -> Option<Result<LiveRecord<'r>, Failure>> {
-        let record = match self.live(state, target) {
+        let record = match self.live(state, target, now_ms) {
             Ok(record) => record,
             Err(failure)
                 if matches!(failure.reason(), Reason::SessionRotated | Reason::SessionIncomplete) =>
@@ -219,7 +224,7 @@ impl Coordinator {
         target: Target,
         attributes: &[String],
     ) -> Result<Shown, Failure> {
-        let record = match self.live(state, target) {
+        let record = match self.live(state, target, self.engine.trusted_wall_ms()?) {
             Ok(record) => record,
             Err(failure) => {
                 if failure.reason() == Reason::SessionRotated {
@@ -233,8 +238,7 @@ impl Coordinator {
     }
 
     /// A record whose session is live by it.
-    fn live<'r>(&self, state: &'r Bytes, target: Target) -> Result<LiveRecord<'r>, Failure> {
-        let now_ms = self.engine.trusted_wall_ms()?;
+    fn live<'r>(&self, state: &'r Bytes, target: Target, now_ms: u64) -> Result<LiveRecord<'r>, Failure> {
         let view = SessionView::open(state, &self.decode_limits)?;
         match view.liveness(now_ms) {
             Liveness::Live => {
@@ -269,8 +273,8 @@ impl Shown {
 
 impl ReadAnswer {
     /// The answer that a record gives.
-    pub(crate) fn of(record: LiveRecord<'_>, causal_token: Bytes) -> Result<Self, DecodeError> {
-        Ok(answer(Shown::of(record)?, causal_token))
+    pub(crate) fn of(record: LiveRecord<'_>, causal_token: &[u8]) -> Result<Self, DecodeError> {
+        Ok(answer(Shown::of(record)?, Bytes::copy_from_slice(causal_token)))
     }
 }
 

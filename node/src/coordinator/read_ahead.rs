@@ -8,29 +8,27 @@ impl Coordinator {
     /// that changes nothing: all was there, or there is no such session, or the disk has lost some of it.
     pub async fn read_ahead(&self, target: Target) -> bool {
         let was_held = self.engine.state_now(target.key).is_some();
-        let Some(others) = self.others(target).await else { return false };
-        let missing: Vec<Key> =
-            others.into_iter().filter(|key| self.engine.state_now(*key).is_none()).collect();
-        for key in &missing {
-            if self.engine.read(*key).await.is_err() {
-                return false;
-            }
-        }
-        !was_held || !missing.is_empty()
+        self.read_all(target).await.is_some_and(|has_read_others| has_read_others || !was_held)
     }
 
-    /// The records that decide, beside its own, whether a session may be used.
-    async fn others(&self, target: Target) -> Option<Vec<Key>> {
+    /// Says whether memory lacked a record that decides, beside the session's own, whether the session may be used.
+    async fn read_all(&self, target: Target) -> Option<bool> {
         let record = self.engine.read(target.key).await.ok()??;
         let now_ms = self.engine.trusted_wall_ms().ok()?;
-        let view = SessionView::open(&record.state, &self.decode_limits).ok()?;
-        let namespace = view.namespace();
-        let policy = self.records.policy_key(namespace);
-        let mut others = match view.login().ok()?.filter(|auth| !auth.principal.is_empty()) {
-            Some(auth) => self.records.place(namespace, &auth.principal).relevant(now_ms),
-            None => Vec::new(),
-        };
-        others.push(policy);
-        Some(others)
+        let mut view = SessionView::open(&record.state, &self.decode_limits).ok()?;
+        let (namespace, login) = (view.namespace(), view.take_login().ok()?);
+        let mut has_read = self.records.policy_now(namespace).is_none();
+        if has_read {
+            self.engine.read(self.records.policy_key(namespace)).await.ok()?;
+        }
+        let Some(principal) = login.map(|login| login.principal) else { return Some(has_read) };
+        let sessions_max = self.records.policy_now(namespace)?.ok()?.policy.sessions_max();
+        let deciding = self.records.deciding(self.records.place(namespace, principal), sessions_max, now_ms);
+        let missing: Vec<Key> = deciding.filter(|key| self.engine.state_now(*key).is_none()).collect();
+        for key in missing {
+            self.engine.read(key).await.ok()?;
+            has_read = true;
+        }
+        Some(has_read)
     }
 }

@@ -5,8 +5,6 @@
 //! of now or in the one before. A record ends a period after its own: then no
 //! session is left that it could be about, and it goes like any expired session.
 
-use std::ops::RangeInclusive;
-
 use crate::session::Key;
 use crate::session::limits::TIMEOUT_MS_CEILING;
 
@@ -40,14 +38,14 @@ impl Place<'_> {
     /// The records that may say something about sessions alive at this time, the newest last.
     #[must_use]
     pub fn relevant(&self, now_ms: u64) -> Vec<Key> {
-        self.periods(now_ms).map(|period| self.key(period)).collect()
+        self.keys(now_ms).collect()
     }
 
-    /// The periods of these records.
-    pub(crate) fn periods(&self, now_ms: u64) -> RangeInclusive<u64> {
+    /// The same, one by one.
+    pub(crate) fn keys(self, now_ms: u64) -> impl Iterator<Item = Key> {
         let first = now_ms.saturating_sub(PERIOD_MS) / PERIOD_MS;
         let last = now_ms.saturating_add(AHEAD_MS) / PERIOD_MS;
-        first..=last
+        (first..=last).map(move |period| self.key(period))
     }
 
     fn key(&self, period: u64) -> Key {

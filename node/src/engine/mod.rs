@@ -52,7 +52,6 @@ pub use digest::PartitionDigest;
 pub use error::{EngineError, NotYet, Truncated};
 pub use feeds::{Beyond, CommitFeed, KeyFeed};
 pub use log::{LogEntry, LogPlace};
-pub use partition::{Mark, Revision};
 pub use population::Tally;
 pub use read::Record;
 pub use remote::{Applied, Covered, Gap, Refused};
@@ -93,5 +92,10 @@ impl Engine {
     #[must_use]
     pub fn config(&self) -> &EngineConfig {
         &self.shared.config
+    }
+
+    /// Spares most calls the records of the global partition.
+    pub(crate) fn global_filter(&self) -> &partition::GlobalFilter {
+        &self.shared.global_filter
     }
 }

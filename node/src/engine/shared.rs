@@ -15,7 +15,7 @@ use super::feeds::commits::CommitRing;
 use super::feeds::ended_cache::EndedCache;
 use super::feeds::keys::KeyQueue;
 use super::log::Log;
-use super::partition::PartitionState;
+use super::partition::{GlobalFilter, PartitionState};
 use super::population::Population;
 use super::remote::deferred::Deferred;
 use super::stats::Counters;
@@ -38,6 +38,7 @@ pub(super) struct Shared {
     pub(super) env: Environment,
     /// By partition number; the last one is the global partition.
     pub(super) cells: Vec<Cell>,
+    pub(super) global_filter: Arc<GlobalFilter>,
     pub(super) log: Log,
     pub(super) commits: Arc<CommitRing>,
     /// Keys of records that have become partial, for replication to complete.
@@ -91,6 +92,9 @@ impl Shared {
         let result = act(&mut state);
         let after = state.bytes();
         drop(state);
+        if after == before {
+            return result;
+        }
         account(&self.cache_bytes, before.0, after.0);
         let (dirty_before, dirty_after) = account(&self.dirty_bytes, before.1, after.1);
         // Just before writers would have to wait for one: earlier, many large sessions that change all the time would be

@@ -34,6 +34,45 @@ impl fmt::Debug for AuthBlock {
     }
 }
 
+/// An [`AuthBlock`] that borrows from its record.
+pub(crate) struct AuthView<'a> {
+    pub(crate) principal: &'a str,
+    pub(crate) level: u32,
+    pub(crate) methods: Vec<&'a str>,
+    pub(crate) auth_time_ms: u64,
+    pub(crate) roles: Vec<&'a str>,
+    pub(crate) csrf_secret: &'a [u8],
+    pub(crate) epoch_seen: VersionVector,
+}
+
+impl From<AuthView<'_>> for AuthBlock {
+    fn from(view: AuthView<'_>) -> Self {
+        Self {
+            principal: view.principal.into(),
+            level: view.level,
+            methods: view.methods.into_iter().map(Arc::from).collect(),
+            auth_time_ms: view.auth_time_ms,
+            roles: view.roles.into_iter().map(Arc::from).collect(),
+            csrf_secret: Bytes::copy_from_slice(view.csrf_secret),
+            epoch_seen: view.epoch_seen,
+        }
+    }
+}
+
+impl<'a> From<&'a AuthBlock> for AuthView<'a> {
+    fn from(auth: &'a AuthBlock) -> Self {
+        Self {
+            principal: &auth.principal,
+            level: auth.level,
+            methods: auth.methods.iter().map(Arc::as_ref).collect(),
+            auth_time_ms: auth.auth_time_ms,
+            roles: auth.roles.iter().map(Arc::as_ref).collect(),
+            csrf_secret: &auth.csrf_secret,
+            epoch_seen: auth.epoch_seen.clone(),
+        }
+    }
+}
+
 impl Register<AuthBlock> {
     /// The login that holds: among concurrent ones the lowest privilege, then the lowest stamp.
     #[must_use]

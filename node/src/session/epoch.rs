@@ -1,8 +1,20 @@
 //! Log out everywhere: one write that ends every session of a principal.
 
+use bytes::Bytes;
 use crdts::{CmRDT, CvRDT};
 
-use super::{Dot, VersionVector};
+use super::{DecodeError, DecodeLimits, Dot, SessionView, VersionVector};
+
+/// The set in a principal's record that has a member for each logout everywhere. The dots of all of them are the
+/// principal's revocation vector.
+pub(crate) const LOGOUTS: &str = "logouts";
+/// The set of its sessions that were ended one by one: the key, then the reason.
+pub(crate) const ENDED: &str = "ended";
+
+/// Whether a principal's record ends sessions, one by one or all. Nothing else of the record is read.
+pub(crate) fn ends_any(record: &Bytes, limits: &DecodeLimits) -> Result<bool, DecodeError> {
+    SessionView::open(record, limits)?.has_set(&[ENDED, LOGOUTS])
+}
 
 /// A principal's revocation vector: the "log out everywhere" writes so far.
 ///

@@ -28,6 +28,7 @@ pub(crate) mod varint;
 pub mod view;
 
 pub use auth::AuthBlock;
+pub(crate) use auth::AuthView;
 pub use birth::Birth;
 pub use body::Body;
 pub use codec::{DecodeError, DecodeLimits, Unread};
@@ -45,5 +46,6 @@ pub use rotation::{IdVerdict, Replaced, Rotation};
 pub use secret::SecretHash;
 pub use stamp::Stamp;
 pub use state::{Liveness, Root, Session};
+pub(crate) use value::ValueView;
 pub use value::{Name, Value, ValueKind};
 pub use view::SessionView;

@@ -34,3 +34,18 @@ impl fmt::Debug for Value {
         write!(f, "Value({:?}, {} bytes)", self.kind, self.bytes.len())
     }
 }
+
+/// A [`Value`] that borrows from its record.
+#[derive(Clone, Copy)]
+pub(crate) struct ValueView<'a> {
+    pub(crate) kind: ValueKind,
+    pub(crate) bytes: &'a [u8],
+    pub(super) record: &'a Bytes,
+}
+
+impl ValueView<'_> {
+    /// The value, which shares the memory of the record.
+    pub(crate) fn shared(self) -> Value {
+        Value { kind: self.kind, bytes: self.record.slice_ref(self.bytes) }
+    }
+}

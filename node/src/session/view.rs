@@ -9,8 +9,8 @@ use super::codec::{self, DecodeError, DecodeLimits, Decoder, Head, Names, Reader
 use super::presence::Members;
 use super::state::{Judged, expires_at_ms};
 use super::{
-    AuthBlock, Birth, Body, IdVerdict, Liveness, Register, Replays, Revocation, Root, Rotation, SecretHash,
-    Session, Stamp, Value, counter,
+    AuthBlock, AuthView, Birth, Body, IdVerdict, Liveness, Register, Replays, Revocation, Root, Rotation,
+    SecretHash, Session, Stamp, Value, ValueView, counter,
 };
 
 /// The head of an encoded session: enough to tell whether it may be served.
@@ -41,7 +41,7 @@ pub struct Content<'a> {
 
 /// An entry of a session's content as its user sees it.
 pub(crate) enum Entry<'a> {
-    Attribute(&'a str, Value),
+    Attribute(&'a str, ValueView<'a>),
     Counter(&'a str, i64),
     /// With the members that are present, ascending.
     Set(&'a str, Vec<Bytes>),
@@ -202,11 +202,11 @@ impl<'a> SessionView<'a> {
     /// # Errors
     /// [`DecodeError`] if the record is malformed.
     pub fn login(mut self) -> Result<Option<AuthBlock>, DecodeError> {
-        self.take_login()
+        Ok(self.take_login()?.map(AuthBlock::from))
     }
 
     /// As [`Self::login`]. What is read of the view after that lacks the login.
-    pub(crate) fn take_login(&mut self) -> Result<Option<AuthBlock>, DecodeError> {
+    pub(crate) fn take_login(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
         if !Section::Auth.is_in(self.sections) {
             return Ok(None);
         }
@@ -225,12 +225,12 @@ impl<'a> SessionView<'a> {
 
     /// As [`Self::content`], but of these attributes alone; without any name the whole content.
     pub(crate) fn content_of(mut self, attributes: &[String]) -> Result<Content<'a>, DecodeError> {
-        let mut content = Content { auth: self.take_login()?, ..Content::default() };
+        let mut content = Content { auth: self.take_login()?.map(AuthBlock::from), ..Content::default() };
         if Section::Attributes.is_in(self.sections) {
             content.attributes.reserve(8);
         }
         self.entries(attributes, |entry| match entry {
-            Entry::Attribute(name, value) => content.attributes.push((name, value)),
+            Entry::Attribute(name, value) => content.attributes.push((name, value.shared())),
             Entry::Counter(name, sum) => content.counters.push((name, sum)),
             Entry::Set(name, members) => content.sets.push((name, members)),
         })?;
@@ -244,24 +244,21 @@ impl<'a> SessionView<'a> {
     /// As [`Self::content`].
     pub(crate) fn entries(
         mut self,
-        attributes: &[String],
+        attributes: &[impl AsRef<str>],
         mut found: impl FnMut(Entry<'a>),
     ) -> Result<(), DecodeError> {
         // The login stands before them.
         self.take_login()?;
+        if !attributes.is_empty() {
+            return self.named_attributes(attributes, found);
+        }
         if Section::Attributes.is_in(self.sections) {
             self.each_name(|view, name| {
-                if !attributes.is_empty() && attributes.iter().all(|wanted| wanted != name) {
-                    return view.rest.skip_attribute();
-                }
                 // The one without a name is the idle time-out.
                 let value = view.attribute()?.filter(|_| !name.is_empty());
                 value.into_iter().for_each(|value| found(Entry::Attribute(name, value)));
                 Ok(())
             })?;
-        }
-        if !attributes.is_empty() {
-            return Ok(());
         }
         if Section::Counters.is_in(self.sections) {
             self.each_name(|view, name| {
@@ -316,25 +313,54 @@ impl<'a> SessionView<'a> {
         Ok(())
     }
 
-    fn auth(&mut self) -> Result<Option<AuthBlock>, DecodeError> {
-        Ok(self.rest.register(Decoder::auth)?.lowest_privilege().and_then(|write| write.value.clone()))
+    /// Reads no further than to the last attribute that is wanted.
+    fn named_attributes(
+        &mut self,
+        wanted: &[impl AsRef<str>],
+        mut found: impl FnMut(Entry<'a>),
+    ) -> Result<(), DecodeError> {
+        let (mut has_more, mut missing) = (Section::Attributes.is_in(self.sections), wanted.len());
+        while has_more && missing > 0 {
+            let name;
+            (name, has_more) = self.rest.reader.raw_name()?;
+            if name.is_empty() || !wanted.iter().any(|wanted| codec::is_name(name, wanted.as_ref())) {
+                self.rest.skip_attribute()?;
+                continue;
+            }
+            missing -= 1;
+            if let (Ok(name), Some(value)) = (str::from_utf8(name), self.attribute()?) {
+                found(Entry::Attribute(name, value));
+            }
+        }
+        Ok(())
     }
 
-    fn attribute(&mut self) -> Result<Option<Value>, DecodeError> {
-        let mut best: Option<(Stamp, Value)> = None;
+    /// As [`Register::lowest_privilege`].
+    fn auth(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
+        let (mut lowest, mut login) = (None, None);
         loop {
-            let (dot, flags) = self.rest.write_dot()?;
-            if flags & 2 != 0 {
-                self.rest.skip_vector()?;
+            let (stamp, has_more) = self.rest.write_stamp()?;
+            let auth = self.rest.auth_view()?;
+            let privilege = (auth.as_ref().map(|auth| auth.level), stamp);
+            if lowest.is_none_or(|lowest| privilege < lowest) {
+                (lowest, login) = (Some(privilege), auth);
             }
-            let hlc = self.rest.reader.hlc(self.rest.created_ms)?;
-            let stamp = Stamp { hlc, origin: dot.origin };
-            if let Some(value) = self.rest.value()?
+            if !has_more {
+                return Ok(login);
+            }
+        }
+    }
+
+    fn attribute(&mut self) -> Result<Option<ValueView<'a>>, DecodeError> {
+        let mut best: Option<(Stamp, ValueView<'a>)> = None;
+        loop {
+            let (stamp, has_more) = self.rest.write_stamp()?;
+            if let Some(value) = self.rest.value_view()?
                 && best.as_ref().is_none_or(|(highest, _)| stamp > *highest)
             {
                 best = Some((stamp, value));
             }
-            if flags & 1 == 0 {
+            if !has_more {
                 return Ok(best.map(|(_, value)| value));
             }
         }

@@ -2,58 +2,38 @@
 //! calls are such, and to build the message first would cost more than all the rest of the read.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use prost::Message;
-use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use prost::encoding::{WireType, encode_varint, encoded_len_varint, message};
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
 use super::Replies;
-use crate::api::convert;
 use crate::api::handler::Handler;
 use crate::coordinator::LiveRecord;
 use crate::session::view::Entry;
-use crate::session::{DecodeError, Key, Value, ValueKind};
+use crate::session::{AuthView, DecodeError, Key, ValueKind, ValueView, varint};
 use crate::telemetry::Method;
 
 /// The field of a message that holds its answers.
-const REPLIES: u32 = 1;
-
-/// The field of a session that holds its attributes.
-const ATTRIBUTES: u32 = 8;
-
-/// `sojourn.session.v1.PipelineReply` to a read.
-#[derive(Clone, PartialEq, Message)]
-struct ReadReply {
-    #[prost(uint64, tag = "1")]
-    id: u64,
-    #[prost(message, optional, tag = "3")]
-    get: Option<ReadSession>,
-}
-
-/// `sojourn.session.v1.GetResponse`, the session in it encoded already.
-#[derive(Clone, PartialEq, Message)]
-struct ReadSession {
-    #[prost(bytes = "vec", tag = "1")]
-    session: Vec<u8>,
-    #[prost(bytes = "bytes", tag = "2")]
-    causal_token: Bytes,
-    #[prost(uint32, tag = "3")]
-    replica_id: u32,
-    #[prost(bool, tag = "4")]
-    id_replaced: bool,
-    #[prost(uint64, tag = "6")]
-    answered_at_ms: u64,
-}
+const REPLIES: u8 = 1;
 
 /// The answers of one message, as bytes.
 #[derive(Default)]
 pub(super) struct Encoded {
-    message: BytesMut,
-    /// Room for the next session.
-    session: Vec<u8>,
+    message: Vec<u8>,
+    /// The length of the last message: the next one is about as long.
+    last_bytes: usize,
+}
+
+impl Encoded {
+    fn message(&mut self) -> &mut Vec<u8> {
+        self.message.reserve(std::mem::take(&mut self.last_bytes));
+        &mut self.message
+    }
 }
 
 impl Replies for Encoded {
@@ -61,24 +41,23 @@ impl Replies for Encoded {
 
     fn answer_now(&mut self, handler: &Handler, id: u64, call: &Call) -> bool {
         let Call::Get(request) = call else { return self.reply_now(handler, id, call) };
-        let read = |record: LiveRecord<'_>, causal_token, key: &Key| {
-            let room = std::mem::take(&mut self.session);
-            read_session(room, record, causal_token, key, handler.replica_id())
+        let before = self.message.len();
+        let read = |record: LiveRecord<'_>, causal_token: &[u8], key: &Key| {
+            put_read(self.message(), id, record, causal_token, key, handler.replica_id())
         };
         match handler.attempt(Method::Get, || handler.read_now(request, read), |it| it.as_ref().err()) {
-            Some(Ok(get)) => {
-                let reply = ReadReply { id, get: Some(get) };
-                prost::encoding::message::encode(REPLIES, &reply, &mut self.message);
-                self.session = reply.get.unwrap_or_default().session;
+            Some(Ok(())) => {}
+            Some(Err(error)) => {
+                self.message.truncate(before);
+                self.push(pb::PipelineReply { id, reply: Some(Reply::Error(error)) });
             }
-            Some(Err(error)) => self.push(pb::PipelineReply { id, reply: Some(Reply::Error(error)) }),
             None => return false,
         }
         true
     }
 
     fn push(&mut self, reply: pb::PipelineReply) {
-        prost::encoding::message::encode(REPLIES, &reply, &mut self.message);
+        message::encode(REPLIES.into(), &reply, self.message());
     }
 
     fn bytes(&self) -> usize {
@@ -86,78 +65,125 @@ impl Replies for Encoded {
     }
 
     fn take(&mut self) -> Option<Bytes> {
-        (!self.message.is_empty()).then(|| self.message.split().freeze())
+        (!self.message.is_empty()).then(|| {
+            self.last_bytes = self.message.len();
+            std::mem::take(&mut self.message).into()
+        })
     }
 }
 
-fn read_session(
-    mut room: Vec<u8>,
+/// Appends the `PipelineReply` to a read, with the same bytes as its generated message has. Here and below, the numbers
+/// are those of the fields in `session.proto`.
+fn put_read(
+    out: &mut Vec<u8>,
+    id: u64,
     record: LiveRecord<'_>,
-    causal_token: Bytes,
+    causal_token: &[u8],
     key: &Key,
     replica_id: u32,
-) -> Result<ReadSession, DecodeError> {
+) -> Result<(), DecodeError> {
     let (id_replaced, answered_at_ms) = (record.id_replaced, record.now_ms);
-    room.clear();
-    put_session(&mut room, record, key)?;
-    Ok(ReadSession { session: room, causal_token, replica_id, id_replaced, answered_at_ms })
+    put_message(out, REPLIES, |out| {
+        put_number(out, 1, id);
+        put_message(out, 3, |out| {
+            put_message(out, 1, |out| put_session(out, record, key))?;
+            put_unless_empty(out, 2, causal_token);
+            put_number(out, 3, replica_id.into());
+            put_number(out, 4, id_replaced.into());
+            put_number(out, 6, answered_at_ms);
+            Ok(())
+        })
+    })
 }
 
-/// Appends a session as `sojourn.session.v1.Session`, the same bytes as those of [`convert::shown`]. Messages are
-/// joined by putting one behind the other, so only the attributes are written by hand.
-fn put_session(out: &mut Vec<u8>, mut record: LiveRecord<'_>, key: &Key) -> Result<(), DecodeError> {
-    let view = &record.view;
-    let before = pb::Session {
-        namespace: view.namespace().to_owned(),
-        created_at_ms: view.created().wall_ms(),
-        absolute_deadline_ms: view.absolute_deadline_ms(),
-        idle_timeout_ms: view.idle_timeout_ms(),
-        last_seen_ms: view.last_seen_ms(),
-        expires_at_ms: record.expires_at_ms,
-        auth: record.auth.take().map(convert::auth),
-        ..pb::Session::default()
-    };
-    before.encode_raw(out);
-    let mut after = pb::Session {
-        rotated_at_ms: record.rotated_at_ms(),
-        feed_key: Bytes::copy_from_slice(&key.0),
-        ..pb::Session::default()
-    };
+fn put_session(out: &mut Vec<u8>, record: LiveRecord<'_>, key: &Key) -> Result<(), DecodeError> {
+    let (view, rotated_at_ms) = (&record.view, record.rotated_at_ms());
+    put_unless_empty(out, 1, view.namespace().as_bytes());
+    put_number(out, 2, view.created().wall_ms());
+    put_number(out, 3, view.absolute_deadline_ms());
+    put_number(out, 4, view.idle_timeout_ms());
+    put_number(out, 5, view.last_seen_ms());
+    put_number(out, 6, record.expires_at_ms);
+    if let Some(auth) = &record.auth {
+        put_message(out, 7, |out| put_auth(out, auth));
+    }
+    let (mut counters, mut sets) = (BTreeMap::new(), BTreeMap::new());
     let mut is_left_out = planted!(CopiedReadLacksAnAttribute);
     record.view.entries(record.attributes, |entry| match entry {
         Entry::Attribute(..) if std::mem::take(&mut is_left_out) => {}
-        Entry::Attribute(name, value) => put_attribute(out, name, &value),
-        Entry::Counter(name, sum) => drop(after.counters.insert(name.to_owned(), sum)),
-        Entry::Set(name, members) => drop(after.sets.insert(name.to_owned(), pb::SetMembers { members })),
+        Entry::Attribute(name, value) => put_attribute(out, name, value),
+        Entry::Counter(name, sum) => drop(counters.insert(name.to_owned(), sum)),
+        Entry::Set(name, members) => drop(sets.insert(name.to_owned(), pb::SetMembers { members })),
     })?;
-    after.encode_raw(out);
+    if !counters.is_empty() || !sets.is_empty() {
+        pb::Session { counters, sets, ..pb::Session::default() }.encode_raw(out);
+    }
+    put_number(out, 11, rotated_at_ms);
+    put_bytes(out, 12, &key.0);
     Ok(())
 }
 
-fn put_attribute(out: &mut Vec<u8>, name: &str, value: &Value) {
+fn put_auth(out: &mut Vec<u8>, auth: &AuthView<'_>) {
+    put_unless_empty(out, 1, auth.principal.as_bytes());
+    put_number(out, 2, auth.level.into());
+    auth.methods.iter().for_each(|method| put_bytes(out, 3, method.as_bytes()));
+    put_number(out, 4, auth.auth_time_ms);
+    auth.roles.iter().for_each(|role| put_bytes(out, 5, role.as_bytes()));
+    put_unless_empty(out, 6, auth.csrf_secret);
+}
+
+fn put_attribute(out: &mut Vec<u8>, name: &str, value: ValueView<'_>) {
     // Texts were checked when they were written. Of a peer's damaged one no reader must choke.
-    let text = || match String::from_utf8_lossy(&value.bytes) {
-        Cow::Borrowed(text) => Cow::Borrowed(text.as_bytes()),
-        Cow::Owned(text) => Cow::Owned(text.into_bytes()),
+    let text = || match str::from_utf8(value.bytes) {
+        Ok(_) => Cow::Borrowed(value.bytes),
+        Err(_) => Cow::Owned(String::from_utf8_lossy(value.bytes).into_owned().into_bytes()),
     };
     let (kind, bytes) = match value.kind {
-        ValueKind::Data => (1, Cow::Borrowed(&value.bytes[..])),
+        ValueKind::Data => (1, Cow::Borrowed(value.bytes)),
         ValueKind::Text => (2, text()),
         ValueKind::Json => (3, text()),
     };
     let field_len = |len: usize| 1 + encoded_len_varint(len as u64) + len;
     let value_len = field_len(bytes.len());
-    put_field_head(out, ATTRIBUTES, field_len(name.len()) + field_len(value_len));
-    put_field_head(out, 1, name.len());
-    out.put_slice(name.as_bytes());
+    put_field_head(out, 8, field_len(name.len()) + field_len(value_len));
+    put_bytes(out, 1, name.as_bytes());
     put_field_head(out, 2, value_len);
-    put_field_head(out, kind, bytes.len());
-    out.put_slice(&bytes);
+    put_bytes(out, kind, &bytes);
 }
 
-fn put_field_head(out: &mut Vec<u8>, tag: u32, len: usize) {
-    encode_key(tag, WireType::LengthDelimited, out);
-    encode_varint(len as u64, out);
+/// Appends a message whose length is not known before. Most lengths take two bytes; for any other one the message moves.
+fn put_message<T>(out: &mut Vec<u8>, tag: u8, put: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    put_field_head(out, tag, 0x80);
+    let start = out.len();
+    let outcome = put(out);
+    let (len, mut length) = ((out.len() - start) as u64, [0; 10]);
+    encode_varint(len, &mut &mut length[..]);
+    out.splice(start - 2..start, length.into_iter().take(encoded_len_varint(len)));
+    outcome
+}
+
+fn put_number(out: &mut Vec<u8>, tag: u8, number: u64) {
+    if number != 0 {
+        out.push(tag << 3 | WireType::Varint as u8);
+        varint::put(out, number);
+    }
+}
+
+fn put_unless_empty(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
+    if !bytes.is_empty() {
+        put_bytes(out, tag, bytes);
+    }
+}
+
+fn put_bytes(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
+    put_field_head(out, tag, bytes.len());
+    out.extend_from_slice(bytes);
+}
+
+/// All tags here are below 16, so each takes one byte.
+fn put_field_head(out: &mut Vec<u8>, tag: u8, len: usize) {
+    out.push(tag << 3 | WireType::LengthDelimited as u8);
+    varint::put(out, len as u64);
 }
 
 #[cfg(test)]
@@ -165,6 +191,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::api::convert;
     use crate::coordinator::ReadAnswer;
     use crate::session::laws::history::{World, history};
     use crate::session::{DecodeLimits, SessionView};
@@ -175,10 +202,10 @@ mod tests {
             history in history(),
             id in any::<u64>(),
             id_replaced in any::<bool>(),
-            token in prop::collection::vec(any::<u8>(), 0..9),
+            token_bytes in prop_oneof![0..200_usize, 16_200..16_400_usize],
             named in prop::collection::vec(0..4_usize, 0..3),
         ) {
-            let (key, token) = (Key([7; 16]), Bytes::from(token));
+            let (key, token) = (Key([7; 16]), vec![9; token_bytes]);
             for session in World::run(&history).all() {
                 let record = session.encode();
                 let names: Vec<String> = session.body().into_iter().flat_map(|body| body.attributes.keys())
@@ -187,12 +214,15 @@ mod tests {
                     let view = SessionView::open(&record, &DecodeLimits::default()).unwrap();
                     LiveRecord { attributes: &names, ..LiveRecord::read(view, id_replaced, 5).unwrap() }
                 };
-                let get = read_session(Vec::new(), live(), token.clone(), &key, 3).unwrap();
-                let answer = ReadAnswer::of(live(), token.clone()).unwrap();
+                let mut copied = Vec::new();
+                put_read(&mut copied, id, live(), &token, &key, 3).unwrap();
+                let answer = ReadAnswer::of(live(), &token).unwrap();
                 let is_asked = |name: &String| names.is_empty() || names.contains(name);
-                prop_assert!(answer.session.attributes.iter().all(|(name, _)| is_asked(name)));
+                let mut asked = LiveRecord { attributes: &[], ..live() }.session().unwrap().attributes;
+                asked.retain(|(name, _)| is_asked(name));
+                prop_assert_eq!(&answer.session.attributes, &asked);
                 let message = pb::PipelineReply { id, reply: Some(Reply::Get(convert::read_answer(answer, &key, 3))) };
-                prop_assert_eq!(ReadReply { id, get: Some(get) }.encode_to_vec(), message.encode_to_vec());
+                prop_assert_eq!(copied, pb::PipelineResponse { replies: vec![message] }.encode_to_vec());
             }
         }
     }

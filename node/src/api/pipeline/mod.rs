@@ -109,7 +109,7 @@ where
         let Some(calls) = &mut self.calls else { return Ok(false) };
         match calls.poll_next_unpin(cx) {
             Poll::Ready(Some(message)) => {
-                self.backlog.extend(message?.calls);
+                self.backlog = message?.calls.into();
                 self.ending.put_off();
                 Ok(true)
             }
@@ -164,7 +164,10 @@ where
         let this = &mut *self;
         let (bytes_max, calls_max) = this.handler.pipeline_limits();
         while this.replies.bytes() < bytes_max {
-            let reply = match this.under_way.poll_next_unpin(cx) {
+            // Most calls are answered at once, and to poll an empty set is not free.
+            let done =
+                if this.under_way.is_empty() { Poll::Pending } else { this.under_way.poll_next_unpin(cx) };
+            let reply = match done {
                 Poll::Ready(Some(reply)) => Some(reply),
                 _ if this.under_way.len() >= calls_max => break,
                 _ => match this.take_calls(cx) {

@@ -1,7 +1,6 @@
 //! Principals: who is logged in where, and whether a login still holds.
 
 mod cache;
-mod cleared;
 mod login;
 mod records;
 mod sessions;

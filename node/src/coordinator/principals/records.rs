@@ -1,6 +1,6 @@
 //! Reading records of the global partition, which this node holds.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,18 +8,18 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 
 use super::cache::Cache;
-use super::cleared::{Clear, Cleared};
 use crate::directory::period::Place;
 use crate::directory::{Policy, Principal};
-use crate::engine::{Engine, EngineError, Mark, StepError};
+use crate::engine::{Engine, EngineError, StepError};
 use crate::replication::Lookups;
-use crate::session::{DecodeError, DecodeLimits, Key, SecretHash, Session};
+use crate::session::epoch::ends_any;
+use crate::session::{DecodeError, DecodeLimits, Key, SecretHash, Session, SessionLimits};
 use crate::status::Failure;
 
 /// How long a call waits for a record that this node's disk has lost.
 const FETCH_MAX: Duration = Duration::from_secs(1);
 
-/// Namespaces of which the key of the policy is kept; beyond that all are forgotten at once.
+/// Namespaces of which the policy is kept; beyond that all are forgotten at once.
 const NAMESPACES_MAX: usize = 1_024;
 
 /// Reads principals and policies.
@@ -28,26 +28,31 @@ pub(in crate::coordinator) struct Records {
     lookups: Arc<Lookups>,
     secret: [u8; 32],
     principals: Cache<Principal>,
-    cleared: Cleared,
-    /// Stands for each of them.
-    clear: Arc<Principal>,
     policies: Cache<Policy>,
+    /// What sessions may hold where no policy says otherwise.
+    limits: SessionLimits,
     /// Each call needs the one of its namespace.
-    policy_keys: RwLock<HashMap<String, Key>>,
+    namespaces: RwLock<BTreeMap<String, Arc<PolicyInForce>>>,
+}
+
+/// A namespace's policy as it was last read.
+pub(in crate::coordinator) struct PolicyInForce {
+    pub(in crate::coordinator) policy: Arc<Policy>,
+    /// What a session may hold by it.
+    pub(in crate::coordinator) limits: Arc<SessionLimits>,
+    key: Key,
+    revision: u64,
 }
 
 impl Records {
-    pub(in crate::coordinator) fn new(engine: Arc<Engine>, lookups: Arc<Lookups>, secret: [u8; 32]) -> Self {
-        Self {
-            engine,
-            lookups,
-            secret,
-            principals: Cache::default(),
-            cleared: Cleared::default(),
-            clear: Arc::default(),
-            policies: Cache::default(),
-            policy_keys: RwLock::default(),
-        }
+    pub(in crate::coordinator) fn new(
+        engine: Arc<Engine>,
+        lookups: Arc<Lookups>,
+        secret: [u8; 32],
+        limits: SessionLimits,
+    ) -> Self {
+        let (principals, policies, namespaces) = Default::default();
+        Self { engine, lookups, secret, principals, policies, limits, namespaces }
     }
 
     pub(in crate::coordinator) fn place<'a>(&'a self, namespace: &'a str, principal: &'a str) -> Place<'a> {
@@ -56,45 +61,33 @@ impl Records {
 
     /// The record of a namespace's policy.
     pub(in crate::coordinator) fn policy_key(&self, namespace: &str) -> Key {
-        if let Some(key) = self.policy_keys.read().get(namespace) {
-            return *key;
-        }
-        let key = Policy::key(&self.secret, namespace);
-        let mut known = self.policy_keys.write();
-        if known.len() >= NAMESPACES_MAX {
-            known.clear();
-        }
-        known.insert(namespace.to_owned(), key);
-        key
+        Policy::key(&self.secret, namespace)
     }
 
-    /// A principal, if that needs no disk. Without a limit of its sessions only what has ended matters: most
-    /// principals have nothing ended, and reading all of their records would take a good part of each call.
+    /// The records of a principal that decide whether its sessions may be used. Without a limit of its sessions only what
+    /// has ended matters, and most principals have ended nothing.
+    pub(in crate::coordinator) fn deciding<'a>(
+        &'a self,
+        place: Place<'a>,
+        sessions_max: usize,
+        now_ms: u64,
+    ) -> impl Iterator<Item = Key> {
+        let filter = self.engine.global_filter();
+        place.keys(now_ms).filter(move |key| sessions_max > 0 || filter.may_end_sessions(key))
+    }
+
+    /// A principal, if that needs no disk; `Ok(None)` if nothing of it decides about its sessions.
     pub(in crate::coordinator) fn principal_now(
         &self,
         namespace: &str,
         principal: &str,
         sessions_max: usize,
         now_ms: u64,
-    ) -> Option<Result<Arc<Principal>, DecodeError>> {
-        let place = self.place(namespace, principal);
-        let is_clear = |clear: &Clear| {
-            self.engine.global_revision(clear.records) == Some(clear.revision) || planted!(ClearedStays)
-        };
-        if sessions_max == 0 && self.cleared.get(&place, now_ms).as_ref().is_some_and(is_clear) {
-            return Some(Ok(Arc::clone(&self.clear)));
-        }
-        let keys = place.relevant(now_ms);
-        // Before they are read, so that a change meanwhile is seen by the next call.
-        let seen = <[Key; 2]>::try_from(&keys[..]).ok().filter(|_| sessions_max == 0).and_then(|keys| {
-            let records = keys.map(|key| Mark::of(&key));
-            Some(Clear { records, revision: self.engine.global_revision(records)? })
-        });
+    ) -> Option<Result<Option<Arc<Principal>>, DecodeError>> {
         let mut known = Vec::new();
-        for key in keys {
+        for key in self.deciding(self.place(namespace, principal), sessions_max, now_ms) {
             let Some(state) = self.engine.state_now(key)? else { continue };
-            if sessions_max == 0 && matches!(Principal::ends_any(&state, &DecodeLimits::default()), Ok(false))
-            {
+            if sessions_max == 0 && matches!(ends_any(&state, &DecodeLimits::default()), Ok(false)) {
                 continue;
             }
             match self.read_principal(key, &state) {
@@ -102,10 +95,7 @@ impl Records {
                 Err(error) => return Some(Err(error)),
             }
         }
-        if let Some(clear) = seen.filter(|_| known.is_empty()) {
-            self.cleared.note(&place, now_ms, clear);
-        }
-        Some(Ok(joined(known)))
+        Some(Ok((!known.is_empty()).then(|| joined(known))))
     }
 
     /// A principal.
@@ -128,14 +118,34 @@ impl Records {
     pub(in crate::coordinator) fn policy_now(
         &self,
         namespace: &str,
-    ) -> Option<Result<Arc<Policy>, DecodeError>> {
+    ) -> Option<Result<Arc<PolicyInForce>, DecodeError>> {
+        let filter = self.engine.global_filter();
+        let is_current = |known: &&Arc<PolicyInForce>| filter.revision(&known.key) == known.revision;
+        if let Some(known) = self.namespaces.read().get(namespace).filter(is_current) {
+            return Some(Ok(Arc::clone(known)));
+        }
         let key = self.policy_key(namespace);
+        // Before the record is read, so that the next call sees a change that comes meanwhile.
+        let revision = filter.revision(&key);
         let state = self.engine.state_now(key)?;
-        Some(state.map_or_else(|| Ok(Arc::default()), |state| self.read_policy(key, &state)))
+        let policy = state.map_or_else(|| Ok(Arc::default()), |state| self.read_policy(key, &state));
+        Some(policy.map(|policy| {
+            let limits = policy.limits(&self.limits).into();
+            let in_force = Arc::new(PolicyInForce { policy, limits, key, revision });
+            let mut known = self.namespaces.write();
+            if known.len() >= NAMESPACES_MAX {
+                known.clear();
+            }
+            known.insert(namespace.to_owned(), Arc::clone(&in_force));
+            in_force
+        }))
     }
 
     /// A namespace's policy.
     pub(in crate::coordinator) async fn policy(&self, namespace: &str) -> Result<Arc<Policy>, Failure> {
+        if let Some(in_force) = self.policy_now(namespace) {
+            return Ok(Arc::clone(&in_force?.policy));
+        }
         let key = self.policy_key(namespace);
         match self.state(key).await? {
             Some(state) => Ok(self.read_policy(key, &state)?),

@@ -7,14 +7,14 @@ use bytes::Bytes;
 
 use crate::coordinator::{Coordinator, Deadline, LiveRecord, Target};
 use crate::directory::{Ended, Policy, Principal};
-use crate::session::{AuthBlock, DecodeError, DecodeLimits, Liveness, SessionLimits, SessionView};
+use crate::session::{AuthBlock, AuthView, DecodeError, DecodeLimits, Liveness, SessionLimits, SessionView};
 use crate::status::{Failure, REVOKE_REASON, Reason, WITH_NAMESPACE};
 
 /// What decides, beside a session's own record, whether the session may be used.
 pub(crate) struct Facts<'a> {
     pub(crate) target: Target,
     pub(crate) namespace: &'a str,
-    pub(crate) auth: Option<&'a AuthBlock>,
+    pub(crate) auth: Option<&'a AuthView<'a>>,
     pub(crate) created_ms: u64,
     pub(crate) last_seen_ms: u64,
 }
@@ -30,7 +30,7 @@ impl<'a> Facts<'a> {
 
     /// Whose the session is, if anybody's.
     fn principal(&self) -> Option<&'a str> {
-        self.auth.map(|auth| &*auth.principal).filter(|principal| !principal.is_empty())
+        self.auth.map(|auth| auth.principal).filter(|principal| !principal.is_empty())
     }
 }
 
@@ -82,9 +82,9 @@ impl Coordinator {
                     Err(error) => return Some(Err(error.into())),
                 }
             }
-            None => Arc::default(),
+            None => None,
         };
-        match judge(facts, policy, &principal, now_ms) {
+        match judge(facts, policy, principal.as_deref(), now_ms) {
             // It is yet to end for good.
             Err(Over::Ended(Ended::BySessionsMax)) => None,
             judged => Some(judged.map_err(Failure::from)),
@@ -103,11 +103,14 @@ impl Coordinator {
         policy: &Policy,
         now_ms: u64,
     ) -> Result<Option<u64>, Failure> {
+        if let Some(stands) = self.stands_now(facts, policy, now_ms) {
+            return stands;
+        }
         let principal = match facts.principal() {
             Some(principal) => self.records.principal(facts.namespace, principal, now_ms).await?,
             None => Arc::default(),
         };
-        let judged = judge(facts, policy, &principal, now_ms);
+        let judged = judge(facts, policy, Some(&principal), now_ms);
         if let (Err(Over::Ended(Ended::BySessionsMax)), Some(name)) = (&judged, facts.principal()) {
             let changes = principal.settle(policy.sessions_max(), now_ms);
             self.settle(facts.namespace, name, changes).await;
@@ -123,11 +126,11 @@ impl Coordinator {
     #[must_use]
     pub fn is_live_now(&self, target: Target, state: &Bytes, now_ms: u64) -> Option<Result<bool, Failure>> {
         let judge = |record: LiveRecord<'_>| {
-            let policy = match self.records.policy_now(record.view.namespace())? {
-                Ok(policy) => policy,
+            let in_force = match self.records.policy_now(record.view.namespace())? {
+                Ok(in_force) => in_force,
                 Err(error) => return Some(Err(error.into())),
             };
-            self.stands_now(&Facts::of(target, &record), &policy, now_ms).map(is_live)
+            self.stands_now(&Facts::of(target, &record), &in_force.policy, now_ms).map(is_live)
         };
         match live_record(state, &self.decode_limits, now_ms) {
             Ok(Some(record)) => judge(record),
@@ -193,7 +196,8 @@ impl Coordinator {
         let (created_ms, last_seen_ms) = (view.created().wall_ms(), view.last_seen_ms());
         standing.deadline_ms = view.absolute_deadline_ms();
         standing.auth = view.login()?;
-        let facts = Facts { target, namespace, auth: standing.auth.as_ref(), created_ms, last_seen_ms };
+        let auth = standing.auth.as_ref().map(AuthView::from);
+        let facts = Facts { target, namespace, auth: auth.as_ref(), created_ms, last_seen_ms };
         self.stands_by(&facts, &policy, now_ms).await?;
         Ok(standing)
     }
@@ -230,7 +234,7 @@ impl From<Over> for Failure {
 fn judge(
     facts: &Facts<'_>,
     policy: &Policy,
-    principal: &Principal,
+    principal: Option<&Principal>,
     now_ms: u64,
 ) -> Result<Option<u64>, Over> {
     if facts.created_ms < policy.ended_before_ms && !planted!(NamespaceEndIsNotJudged) {
@@ -240,7 +244,8 @@ fn judge(
     if tightened_ms.is_some_and(|ends_ms| now_ms >= ends_ms) {
         return Err(Over::Lapsed);
     }
-    let ended =
-        facts.auth.and_then(|auth| principal.ended(&facts.target.key, auth, policy.sessions_max(), now_ms));
+    let ended = facts.auth.and_then(|auth| {
+        principal?.ended_since(&facts.target.key, &auth.epoch_seen, policy.sessions_max(), now_ms)
+    });
     ended.map_or(Ok(tightened_ms), |ended| Err(Over::Ended(ended)))
 }

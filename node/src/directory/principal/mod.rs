@@ -12,19 +12,11 @@ use crdts::CvRDT;
 
 use super::entry::Entry;
 use crate::engine::{Changes, SetChange};
-use crate::session::epoch::covers;
-use crate::session::{
-    AuthBlock, Body, DecodeError, DecodeLimits, Dot, Key, Members, Session, SessionView, Value, ValueKind,
-    VersionVector,
-};
+use crate::session::epoch::{ENDED, LOGOUTS, covers};
+use crate::session::{AuthBlock, Body, Dot, Key, Members, Session, Value, ValueKind, VersionVector};
 
-/// A member for each logout everywhere; the dots of all of them are the principal's
-/// revocation vector (see `session::epoch`).
-const LOGOUTS: &str = "logouts";
 /// Sessions that a logout of all others has spared: the key, then the logout's member.
 const KEPT: &str = "kept";
-/// Sessions that were ended one by one: the key, then the reason.
-const ENDED: &str = "ended";
 /// The reason of an end by the limit of sessions.
 const BY_SESSIONS_MAX: &[u8] = b"sessions_max";
 /// [`Entry`]s.
@@ -57,14 +49,6 @@ pub enum Ended {
 }
 
 impl Principal {
-    /// Whether a record ends sessions, one by one or all. Nothing else of the record is read.
-    ///
-    /// # Errors
-    /// [`DecodeError`] if the record is malformed.
-    pub(crate) fn ends_any(record: &Bytes, limits: &DecodeLimits) -> Result<bool, DecodeError> {
-        SessionView::open(record, limits)?.has_set(&[ENDED, LOGOUTS])
-    }
-
     /// What its records say together.
     #[must_use]
     pub fn of<'a>(records: impl IntoIterator<Item = &'a Session>) -> Self {
@@ -125,11 +109,22 @@ impl Principal {
     /// above 0 only so many of the newest logins are valid.
     #[must_use]
     pub fn ended(&self, key: &Key, auth: &AuthBlock, sessions_max: usize, now_ms: u64) -> Option<Ended> {
+        self.ended_since(key, &auth.epoch_seen, sessions_max, now_ms)
+    }
+
+    /// As [`Self::ended`], by the logouts that the session's login had seen.
+    pub(crate) fn ended_since(
+        &self,
+        key: &Key,
+        epoch_seen: &VersionVector,
+        sessions_max: usize,
+        now_ms: u64,
+    ) -> Option<Ended> {
         if let Some(reason) = self.ended.get(key) {
             return Some(Ended::ByName { reason: reason.clone() });
         }
         let is_survived = |(logout, dots): (&Bytes, &VersionVector)| {
-            covers(&auth.epoch_seen, dots) || self.kept.contains(&(*key, logout.clone()))
+            covers(epoch_seen, dots) || self.kept.contains(&(*key, logout.clone()))
         };
         if !self.logouts.iter().all(is_survived) {
             return Some(Ended::Everywhere);

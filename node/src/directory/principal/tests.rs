@@ -3,6 +3,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::directory::testing::write;
 use crate::engine::testing::dot;
+use crate::session::{DecodeLimits, epoch};
 
 const NOW_MS: u64 = 1_000_000;
 
@@ -49,7 +50,7 @@ impl Replica {
     fn ended(&self, number: u8, auth: &AuthBlock) -> Option<Ended> {
         let ended = self.principal().ended(&key(number), auth, 0, NOW_MS);
         let ends_any =
-            |record: &Session| Principal::ends_any(&record.encode(), &DecodeLimits::default()).unwrap();
+            |record: &Session| epoch::ends_any(&record.encode(), &DecodeLimits::default()).unwrap();
         assert!(ended.is_none() || self.record.as_ref().is_some_and(ends_any), "a glance is enough");
         ended
     }
@@ -250,7 +251,7 @@ proptest! {
 fn a_record_without_ends_is_told_at_a_glance() {
     let ends_any = |replica: &Replica| {
         let record = replica.record.as_ref().unwrap().encode();
-        Principal::ends_any(&record, &DecodeLimits::default()).unwrap()
+        epoch::ends_any(&record, &DecodeLimits::default()).unwrap()
     };
     let mut here = Replica::new(1);
     here.log_in(1, 10, 0);

@@ -44,7 +44,9 @@ impl Engine {
         let incarnation = advance_incarnation(&*store, &env.rng)?;
         let cells = load_cells(&*store, &config, &*env.clock)?;
         let StoredLog { blocks, next, hlc } = StoredLog::read(&*store)?;
+        let global_filter = cells.last().map(|global| global.state.lock().make_global()).unwrap_or_default();
         let shared = Shared {
+            global_filter,
             log: Log::new(&config, blocks.clone(), next, hlc),
             commits: Arc::new(CommitRing::new(config.feed_bytes_max)),
             decode: DecodeLimits::default(),

@@ -39,7 +39,7 @@ impl Shared {
         self.with(cell, PartitionState::begin_key_count);
         loop {
             let page = self.scan(partition, after, PAGE_ITEMS).await?;
-            self.with(cell, |state| state.count_keys(page.iter().map(|(key, _)| key)));
+            self.with(cell, |state| state.count_keys(&page));
             let Some(now_ms) = self.removal_wall_ms() else { return Ok(()) };
             let now_ms = now_ms.min(began_ms);
             for (key, state) in &page {

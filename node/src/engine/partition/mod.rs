@@ -8,6 +8,7 @@ pub(super) mod ahead_of_log;
 mod cache;
 pub(super) mod deltas;
 mod evicted;
+mod global_filter;
 mod hashes;
 pub(super) mod idempotency;
 mod lookup;
@@ -16,19 +17,19 @@ mod quarantine;
 mod ranges;
 mod recount;
 mod released;
-mod revisions;
 mod seen;
 mod snapshot;
 mod stored_keys;
 pub(super) mod vectors;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 pub(super) use cache::{EVICTION_STEPS_MAX, SLOT_BYTES};
+pub(crate) use global_filter::GlobalFilter;
 pub(super) use lookup::{Loaded, Lookup, Stored};
-pub use revisions::{Mark, Revision};
 pub(super) use snapshot::{Snapshot, Taken};
 
 use super::digest::PartitionDigest;
@@ -42,7 +43,6 @@ use hashes::Hashes;
 use idempotency::Window;
 use metadata::Metadata;
 use recount::Recount;
-use revisions::Revisions;
 use stored_keys::StoredKeys;
 use vectors::Vectors;
 
@@ -76,7 +76,8 @@ pub(super) struct PartitionState {
     lost: BTreeMap<Key, VersionVector>,
     digest: PartitionDigest,
     hashes: Hashes,
-    pub(super) revisions: Revisions,
+    /// Only of the global partition.
+    filter: Option<Arc<GlobalFilter>>,
     /// Set while the digest is computed again. Until that is done, only the number of records in
     /// `digest` is right.
     recount: Option<Recount>,
@@ -114,7 +115,7 @@ impl PartitionState {
             partial: metadata.partial,
             digest: metadata.digest,
             hashes: Hashes::default(),
-            revisions: Revisions::default(),
+            filter: None,
             recount: metadata.recount.then(Recount::default),
             first_block: None,
             flushing_block: None,
@@ -129,6 +130,16 @@ impl PartitionState {
             given: 0,
             leftovers: None,
         }
+    }
+
+    /// Makes this the global partition, before any record changes.
+    pub(super) fn make_global(&mut self) -> Arc<GlobalFilter> {
+        let filter = self.filter.insert(Arc::default());
+        self.partial.iter().for_each(|key| filter.add_missing(key));
+        if self.digest.records == 0 || planted!(FilterIsEmptyAtStart) {
+            filter.complete();
+        }
+        Arc::clone(filter)
     }
 
     pub(super) fn records(&self) -> u64 {
@@ -198,7 +209,10 @@ impl PartitionState {
         is_partial: bool,
         changed: Changed,
     ) {
-        self.revisions.changed(&key);
+        if let Some(filter) = &self.filter {
+            filter.changed(&key);
+            state.iter().for_each(|state| filter.add(&key, state));
+        }
         self.deltas.changed(&key, changed);
         if let Some(held) = held {
             self.digest.remove_hash(self.hashes.take(&key, held));
@@ -240,13 +254,17 @@ impl PartitionState {
     }
 
     /// Counts the next of them.
-    pub(super) fn count_keys<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) {
-        self.stored_keys.count(keys);
+    pub(super) fn count_keys(&mut self, records: &[(Key, Bytes)]) {
+        self.stored_keys.count(records.iter().map(|(key, _)| key));
+        if let Some(filter) = &self.filter {
+            records.iter().for_each(|(key, state)| filter.add(key, state));
+        }
     }
 
     /// All are counted, by one pass over memory and store since the count began: the disk is asked for no others.
     pub(super) fn end_key_count(&mut self) {
         self.stored_keys.end_count();
+        self.filter.iter().for_each(|filter| filter.complete());
     }
 
     /// Notes that a record has writes that are not in the log.

@@ -17,6 +17,7 @@ impl PartitionState {
         self.digest.records = self.digest.records.saturating_sub(1);
         self.recount = Some(Recount::default());
         self.partial.insert(key);
+        self.filter.iter().for_each(|filter| filter.add_missing(&key));
         self.lost.insert(key, self.vectors.seen());
         self.ahead_of_log.lose(&key);
         self.deltas.corrupt(key);
@@ -28,6 +29,7 @@ impl PartitionState {
         let seen = self.vectors.seen();
         self.lost.entry(key).or_insert(seen).merge(vector.clone());
         self.partial.insert(key);
+        self.filter.iter().for_each(|filter| filter.add_missing(&key));
         self.touch_metadata();
     }
 

@@ -28,9 +28,9 @@ impl PartitionState {
         let given = if planted!(ReleaseForgetsNumbers) { 0 } else { self.last_given(&origin) };
         let blocks = self.index.newest_blocks().collect();
         // Goes on, so that nothing read from the disk before this is taken for newer.
-        let (evictions, revisions) = (self.evictions() + 1, self.revisions.released());
+        let (evictions, filter) = (self.evictions() + 1, self.filter.take());
         *self = Self::new(Metadata::default(), window);
-        self.revisions = revisions;
+        self.filter = filter.inspect(|filter| filter.all_changed());
         (self.given, self.evicted) = (given, Evicted::starting_at(evictions));
         self.leftovers = Some(Leftovers { before_block, blocks });
     }

@@ -4,7 +4,6 @@ mod cache;
 mod entries;
 mod journal;
 mod record;
-mod revision;
 mod scan;
 mod summary;
 mod wait;

@@ -134,7 +134,7 @@ pub(super) fn string(record: LiveRecord<'_>) -> Result<Option<Bytes>, DecodeErro
 /// What puts a string in the place of another one: nothing else is removed for it. None if more is there.
 pub(super) fn replaced(record: LiveRecord<'_>, value: &Bytes) -> Option<SessionChanges> {
     let (mut is_string, mut is_more) = (false, false);
-    let entries = record.view.entries(&[], |entry| match entry {
+    let entries = record.view.entries(record.attributes, |entry| match entry {
         Entry::Attribute(VALUE, _) => is_string = true,
         Entry::Attribute(KEY, _) => {}
         Entry::Set(_, members) if members.is_empty() => {}
@@ -153,9 +153,9 @@ pub(super) fn kept_name(record: LiveRecord<'_>) -> Result<Option<Bytes>, DecodeE
 
 fn attribute(record: LiveRecord<'_>, name: &str) -> Result<Option<Bytes>, DecodeError> {
     let mut found = None;
-    record.view.entries(&[name.to_owned()], |entry| {
+    record.view.entries(&[name], |entry| {
         if let Entry::Attribute(_, held) = entry {
-            found = Some(held.bytes);
+            found = Some(held.shared().bytes);
         }
     })?;
     Ok(found)

@@ -11,8 +11,9 @@ use super::{DecodeError, IDLE_TIMEOUT, Section, head};
 use crate::session::counter::{AMOUNT_MAX, Share};
 use crate::session::rotation::REPLACED_MAX;
 use crate::session::{
-    AuthBlock, Birth, Body, Counter, Dot, Members, Name, Presence, Register, Replaced, Replay, Replays,
-    Revocation, Root, Rotation, SecretHash, Session, Stamp, Value, ValueKind, VersionVector, Write,
+    AuthBlock, AuthView, Birth, Body, Counter, Dot, Members, Name, Presence, Register, Replaced, Replay,
+    Replays, Revocation, Root, Rotation, SecretHash, Session, Stamp, Value, ValueKind, ValueView,
+    VersionVector, Write,
 };
 
 const ORDER: DecodeError = DecodeError::Malformed("entries out of order");
@@ -157,8 +158,8 @@ impl<'a> Decoder<'a> {
     }
 
     fn duration_ms(&mut self) -> Result<Option<u64>, DecodeError> {
-        let Some(Value { kind, bytes }) = self.value()? else { return Ok(None) };
-        match <[u8; 8]>::try_from(&bytes[..]) {
+        let Some(ValueView { kind, bytes, .. }) = self.value_view()? else { return Ok(None) };
+        match <[u8; 8]>::try_from(bytes) {
             Ok(bytes) if kind == ValueKind::Data => Ok(Some(u64::from_be_bytes(bytes))),
             _ => Err(DecodeError::Malformed("an idle time-out that is no duration")),
         }
@@ -174,7 +175,7 @@ impl<'a> Decoder<'a> {
         if Section::Auth.is_in(sections) {
             self.skip_auth()?;
         }
-        let is_changed = self.reader.name()?.0 == IDLE_TIMEOUT;
+        let is_changed = self.reader.raw_name()?.0 == IDLE_TIMEOUT.as_bytes();
         let changed = if is_changed { self.register(Self::duration_ms)? } else { Register::default() };
         self.reader = here;
         Ok(changed)
@@ -211,6 +212,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// The dot of a write, and its flags: bit 1 if it had seen others, bit 0 if another write follows.
+    #[inline(always)]
     pub(crate) fn write_dot(&mut self) -> Result<(Dot, u64), DecodeError> {
         self.reader.item()?;
         let head = self.reader.varint()?;
@@ -246,6 +248,11 @@ impl<'a> Decoder<'a> {
     }
 
     pub(crate) fn value(&mut self) -> Result<Option<Value>, DecodeError> {
+        Ok(self.value_view()?.map(ValueView::shared))
+    }
+
+    #[inline(always)]
+    pub(crate) fn value_view(&mut self) -> Result<Option<ValueView<'a>>, DecodeError> {
         let head = self.reader.usize()?;
         let kind = match head & 3 {
             1 => ValueKind::Data,
@@ -254,28 +261,32 @@ impl<'a> Decoder<'a> {
             _ if head == 0 => return Ok(None),
             _ => return Err(DecodeError::Malformed("an unknown kind of value")),
         };
-        Ok(Some(Value { kind, bytes: self.reader.shared(head >> 2)? }))
+        Ok(Some(ValueView { kind, bytes: self.reader.raw(head >> 2)?, record: self.reader.record() }))
     }
 
     pub(crate) fn auth(&mut self) -> Result<Option<AuthBlock>, DecodeError> {
+        Ok(self.auth_view()?.map(AuthBlock::from))
+    }
+
+    pub(crate) fn auth_view(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
         let Some(level) = self.reader.varint()?.checked_sub(1) else { return Ok(None) };
         let level = u32::try_from(level).map_err(|_| DecodeError::Malformed("a level beyond 32 bits"))?;
-        Ok(Some(AuthBlock {
+        Ok(Some(AuthView {
             level,
-            principal: Arc::from(self.reader.str()?),
+            principal: self.reader.str()?,
             auth_time_ms: self.created_ms.wrapping_add(unzigzag(self.reader.varint()?)),
             methods: self.texts()?,
             roles: self.texts()?,
-            csrf_secret: self.reader.bytes()?,
+            csrf_secret: self.reader.slice()?,
             epoch_seen: self.vector()?,
         }))
     }
 
-    fn texts(&mut self) -> Result<Vec<Arc<str>>, DecodeError> {
+    fn texts(&mut self) -> Result<Vec<&'a str>, DecodeError> {
         let mut texts = Vec::new();
         for _ in 0..self.reader.varint()? {
             self.reader.item()?;
-            texts.push(Arc::from(self.reader.str()?));
+            texts.push(self.reader.str()?);
         }
         Ok(texts)
     }
@@ -353,14 +364,36 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
+    /// Reads a write up to its value: its stamp, and whether another write follows.
+    #[inline(always)]
+    pub(crate) fn write_stamp(&mut self) -> Result<(Stamp, bool), DecodeError> {
+        let (dot, flags) = self.write_dot()?;
+        if flags & 2 != 0 {
+            self.skip_vector()?;
+        }
+        Ok((Stamp { hlc: self.reader.hlc(self.created_ms)?, origin: dot.origin }, flags & 1 == 1))
+    }
+
+    /// Passes over a write up to its value, and gives its flags as [`Self::write_dot`] does.
+    #[inline(always)]
+    fn skip_to_value(&mut self) -> Result<u8, DecodeError> {
+        let flags = self.reader.skip_varint()?;
+        self.reader.skip_varint()?;
+        if flags & 2 != 0 {
+            self.skip_vector()?;
+        }
+        let has_counter = self.reader.skip_varint()? & 1 == 1;
+        if has_counter {
+            self.reader.skip_varint()?;
+        }
+        Ok(flags)
+    }
+
     /// Passes over an attribute.
+    #[inline(always)]
     pub(crate) fn skip_attribute(&mut self) -> Result<(), DecodeError> {
         loop {
-            let (_, flags) = self.write_dot()?;
-            if flags & 2 != 0 {
-                self.skip_vector()?;
-            }
-            self.reader.hlc(self.created_ms)?;
+            let flags = self.skip_to_value()?;
             self.reader.skip_value()?;
             if flags & 1 == 0 {
                 return Ok(());
@@ -373,7 +406,7 @@ impl<'a> Decoder<'a> {
         let members = self.reader.usize()?;
         for _ in 0..members {
             self.reader.item()?;
-            self.reader.skip()?;
+            self.reader.slice()?;
             self.additions(|_, _| {})?;
         }
         Ok(members)
@@ -382,21 +415,17 @@ impl<'a> Decoder<'a> {
     /// Passes over the register of the login.
     pub(crate) fn skip_auth(&mut self) -> Result<(), DecodeError> {
         loop {
-            let (_, flags) = self.write_dot()?;
-            if flags & 2 != 0 {
-                self.skip_vector()?;
-            }
-            self.reader.hlc(self.created_ms)?;
+            let flags = self.skip_to_value()?;
             // The level, or 0 for no login.
             if self.reader.varint()? != 0 {
-                self.reader.skip()?;
+                self.reader.slice()?;
                 self.reader.varint()?;
                 for _ in 0..2 {
                     for _ in 0..self.reader.varint()? {
-                        self.reader.skip()?;
+                        self.reader.slice()?;
                     }
                 }
-                self.reader.skip()?;
+                self.reader.slice()?;
                 self.skip_vector()?;
             }
             if flags & 1 == 0 {
@@ -406,15 +435,24 @@ impl<'a> Decoder<'a> {
     }
 
     /// Passes over a vector.
-    pub(crate) fn skip_vector(&mut self) -> Result<(), DecodeError> {
+    fn skip_vector(&mut self) -> Result<(), DecodeError> {
+        self.each_dot(|_| {})
+    }
+
+    /// Tells the entries of a vector.
+    pub(super) fn each_dot(&mut self, mut found: impl FnMut(Dot)) -> Result<(), DecodeError> {
         for _ in 0..self.reader.varint()? {
             self.reader.item()?;
             let index = self.reader.varint()?;
-            self.origins.get(index)?;
-            self.seq()?;
+            found(Dot { origin: self.origins.get(index)?, seq: self.seq()? });
         }
         Ok(())
     }
+}
+
+/// Whether two names are the same. They are short, and most differ: to call `memcmp` would take longer.
+pub(crate) fn is_name(held: &[u8], name: &str) -> bool {
+    held.len() == name.len() && held.iter().rev().eq(name.as_bytes().iter().rev())
 }
 
 /// Reads a chain of names, strictly ascending.
@@ -431,7 +469,7 @@ impl<'a> Names<'a> {
         }
         reader.item()?;
         let (name, more) = reader.name()?;
-        if self.last >= Some(name) {
+        if self.last.is_some_and(|last| last.bytes().ge(name.bytes())) {
             return Err(ORDER);
         }
         self.last = Some(name);

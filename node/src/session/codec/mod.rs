@@ -36,7 +36,7 @@ mod write;
 
 use bytes::Bytes;
 
-pub(crate) use decode::{Decoder, Names};
+pub(crate) use decode::{Decoder, Names, is_name};
 pub use error::DecodeError;
 pub use excerpt::Unread;
 pub(crate) use head::{Head, read as read_head};

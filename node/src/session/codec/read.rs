@@ -10,19 +10,24 @@ const LEN_MAX: &str = "a length beyond the record";
 #[derive(Clone)]
 pub(crate) struct Reader<'a> {
     record: &'a Bytes,
-    at: usize,
+    /// What is not read yet.
+    rest: &'a [u8],
     items_left: usize,
     items_max: usize,
 }
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(record: &'a Bytes, items_max: usize) -> Self {
-        Self { record, at: 0, items_left: items_max, items_max }
+        Self { record, rest: record, items_left: items_max, items_max }
     }
 
     /// How many bytes were read.
     pub(crate) fn position(&self) -> usize {
-        self.at
+        self.record.len() - self.rest.len()
+    }
+
+    pub(super) fn record(&self) -> &'a Bytes {
+        self.record
     }
 
     /// Counts one more item against the limit, before room is made for it.
@@ -34,21 +39,30 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn byte(&mut self) -> Result<u8, DecodeError> {
-        let byte = *self.record.get(self.at).ok_or(DecodeError::Truncated)?;
-        self.at += 1;
-        Ok(byte)
+        self.rest.split_off_first().copied().ok_or(DecodeError::Truncated)
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn varint(&mut self) -> Result<u64, DecodeError> {
-        // Most numbers take one byte.
-        match self.record.get(self.at) {
-            Some(&byte) if byte < 0x80 => {
-                self.at += 1;
-                Ok(u64::from(byte))
-            }
-            _ => self.long_varint(),
+        // Most numbers take one byte or two.
+        let number;
+        (number, self.rest) = match *self.rest {
+            [low @ ..0x80, ref rest @ ..] => (u64::from(low), rest),
+            [low, high @ 1..0x80, ref rest @ ..] => (u64::from(low & 0x7f) | u64::from(high) << 7, rest),
+            _ => return self.long_varint(),
+        };
+        Ok(number)
+    }
+
+    /// Passes over a number of a record that was checked, and gives its lowest byte.
+    #[inline(always)]
+    pub(super) fn skip_varint(&mut self) -> Result<u8, DecodeError> {
+        let lowest = self.byte()?;
+        let mut last = lowest;
+        while last >= 0x80 {
+            last = self.byte()?;
         }
+        Ok(lowest)
     }
 
     fn long_varint(&mut self) -> Result<u64, DecodeError> {
@@ -68,15 +82,13 @@ impl<'a> Reader<'a> {
         Err(DecodeError::Malformed("a number beyond 64 bits"))
     }
 
+    #[inline(always)]
     pub(crate) fn usize(&mut self) -> Result<usize, DecodeError> {
         usize::try_from(self.varint()?).map_err(|_| DecodeError::Malformed(LEN_MAX))
     }
 
-    fn raw(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
-        let end = self.at.checked_add(len).ok_or(DecodeError::Malformed(LEN_MAX))?;
-        let bytes = self.record.get(self.at..end).ok_or(DecodeError::Truncated)?;
-        self.at = end;
-        Ok(bytes)
+    pub(super) fn raw(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
+        self.rest.split_off(..len).ok_or(DecodeError::Truncated)
     }
 
     /// Bytes of a known length, shared with the record.
@@ -96,13 +108,14 @@ impl<'a> Reader<'a> {
         self.shared(len)
     }
 
-    /// Passes over a length and as many bytes.
-    pub(crate) fn skip(&mut self) -> Result<(), DecodeError> {
+    /// A length, then bytes.
+    pub(crate) fn slice(&mut self) -> Result<&'a [u8], DecodeError> {
         let len = self.usize()?;
-        self.raw(len).map(drop)
+        self.raw(len)
     }
 
     /// Passes over a value: its length stands above two bits for its kind.
+    #[inline(always)]
     pub(crate) fn skip_value(&mut self) -> Result<(), DecodeError> {
         let head = self.usize()?;
         self.raw(head >> 2).map(drop)
@@ -124,7 +137,15 @@ impl<'a> Reader<'a> {
         Ok((self.text(head >> 1)?, head & 1 == 1))
     }
 
+    /// As [`Self::name`], for a name that is only compared.
+    #[inline(always)]
+    pub(crate) fn raw_name(&mut self) -> Result<(&'a [u8], bool), DecodeError> {
+        let head = self.usize()?;
+        Ok((self.raw(head >> 1)?, head & 1 == 1))
+    }
+
     /// See [`super::write::Writer::hlc`].
+    #[inline(always)]
     pub(crate) fn hlc(&mut self, base_ms: u64) -> Result<u64, DecodeError> {
         let head = self.varint()?;
         let after_ms = head >> 1;
@@ -136,6 +157,6 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn finish(&self) -> Result<(), DecodeError> {
-        if self.at == self.record.len() { Ok(()) } else { Err(DecodeError::Malformed("bytes after the end")) }
+        if self.rest.is_empty() { Ok(()) } else { Err(DecodeError::Malformed("bytes after the end")) }
     }
 }
