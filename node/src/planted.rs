@@ -50,6 +50,8 @@ plants! {
     core {
         // Fast ways.
         ExcerptKeepsTheLastUse "excerpt-keeps-the-last-use" "A use that is noted on an excerpt of a record does not reach the record.",
+        PatchHasSeenNothing "patch-has-seen-nothing" "A write that is patched into a record does not name the writes that it replaces.",
+        PatchDropsConcurrentWrites "patch-drops-concurrent-writes" "A peer's write is patched over one that it has not seen.",
         DeltaForgetsTheLast "delta-forgets-the-last" "The second delta of a large record lacks what the first one had (I1).",
         FilterMissesLogouts "cleared-stays" "A logout everywhere does not reach the filter of principals (I7).",
         FilterIsEmptyAtStart "filter-is-empty-at-start" "The filter of principals is trusted before the disk was read (I7).",

@@ -37,7 +37,7 @@ pub struct EngineConfig {
     pub block_bytes_max: usize,
     /// Log entries that wait for the disk, in bytes; beyond, writes wait. Default 32 MiB.
     pub log_pending_bytes_max: usize,
-    /// Newest log blocks kept decoded for peers that lag a little, in bytes. Default 32 MiB.
+    /// Newest log blocks kept in memory for peers that lag a little, in bytes. Default 32 MiB.
     pub log_memory_bytes_max: usize,
     /// The log on disk, in bytes; older blocks are dropped once checkpointed. Default 256 MiB.
     pub log_disk_bytes_max: u64,
@@ -67,7 +67,7 @@ pub struct EngineConfig {
     /// A record is written whole if what has changed would take more of it, in percent. Default 50.
     #[serde(skip)]
     pub delta_percent_max: usize,
-    /// Compares each change that was made on an excerpt of a record with that of the whole session, and each record that
+    /// Compares each change that was made by a patch or on an excerpt with that of the whole session, and each record that
     /// is written as a delta with what a start would read, and panics if they differ. For tests and simulations; costs
     /// more than it saves.
     #[serde(skip)]

@@ -33,7 +33,7 @@ impl<T> Write<T> {
         clock
     }
 
-    fn covers(&self, dot: Dot) -> bool {
+    pub(super) fn covers(&self, dot: Dot) -> bool {
         let last = if dot.origin == self.dot.origin { self.dot.seq } else { self.seen.get(&dot.origin) };
         dot.seq <= last
     }

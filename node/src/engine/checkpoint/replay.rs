@@ -43,6 +43,10 @@ impl Shared {
             if planted!(ReplayDropsRevocations) && fragment.body().is_none() {
                 return Ok(());
             }
+            if let Some(patch) = self.patch_for(state, &entry.key, &fragment) {
+                self.apply_patch(state, entry.key, patch, &fragment);
+                return Ok(());
+            }
             let held = self.held_state(state, entry)?;
             match self.merge_encoded(held, fragment) {
                 Ok(Merged::Changed(Change { held, state: merged, is_partial, changed, .. })) => {

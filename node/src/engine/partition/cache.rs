@@ -14,12 +14,14 @@ pub(in crate::engine) const SLOT_BYTES: usize = 96;
 pub(in crate::engine) const EVICTION_STEPS_MAX: usize = 16;
 
 /// A cached record.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Slot {
     /// None: there is no record, though the store may still hold one that was removed.
     pub(super) state: Option<Bytes>,
     /// It has changed since the last checkpoint, so it must not be evicted.
     pub(super) pinned: bool,
+    /// It is among the records that the next checkpoint takes.
+    pub(super) dirty: bool,
     /// It was used since the clock hand passed.
     pub(super) used: bool,
 }
@@ -60,13 +62,11 @@ impl PartitionState {
         self.evicted.any_since(evictions, is_within)
     }
 
-    /// Puts a record into memory; gives the memory of the one that was there.
-    pub(super) fn insert(&mut self, key: Key, slot: Slot) -> usize {
+    /// Puts a record into memory that has no slot.
+    pub(super) fn insert(&mut self, key: Key, slot: Slot) {
         self.slots_bytes += slot.bytes();
         self.cached += u64::from(slot.state.is_some());
-        let Some(before) = self.slots.insert(key, slot) else { return 0 };
-        self.forget(&before);
-        before.bytes()
+        self.slots.insert(key, slot);
     }
 
     fn forget(&mut self, slot: &Slot) {

@@ -123,6 +123,13 @@ impl Deltas {
         }
     }
 
+    /// As [`Self::changed`], of attributes alone.
+    pub(super) fn overwritten<'n>(&mut self, key: &Key, names: impl Iterator<Item = &'n Name>) {
+        if let Some(Base { changed: Changed::Entries(entries), .. }) = self.bases.get_mut(key) {
+            entries.attributes.extend(names.cloned());
+        }
+    }
+
     /// A record is in memory no longer.
     pub(super) fn forget(&mut self, key: &Key) {
         self.bases.remove(key);

@@ -34,7 +34,8 @@ pub(super) use snapshot::{Snapshot, Taken};
 
 use super::digest::PartitionDigest;
 use super::log::Index;
-use crate::session::{Key, VersionVector};
+use crate::session::codec::patch::Patch;
+use crate::session::{Key, Name, VersionVector};
 use ahead_of_log::AheadOfLog;
 use cache::Slot;
 use deltas::{Changed, Deltas};
@@ -177,13 +178,13 @@ impl PartitionState {
         match loaded.filter(is_current) {
             Some(Loaded { stored: Stored::Record(state, base), .. }) => {
                 self.deltas.loaded(*key, base.clone());
-                self.insert(*key, Slot { state: Some(state.clone()), pinned: false, used: true });
+                self.insert(*key, Slot { state: Some(state.clone()), used: true, ..Slot::default() });
                 Lookup::Held(state.clone())
             }
             Some(Loaded { stored: Stored::Nothing, .. }) => {
                 // Remembered, or each look for what is not there (the policy of a namespace without one) would ask
                 // the disk. Not used yet, so that ids which somebody invents drive no session from memory.
-                self.insert(*key, Slot { state: None, pinned: false, used: false });
+                self.insert(*key, Slot::default());
                 self.absent(key)
             }
             Some(Loaded { stored: Stored::Corrupt, .. }) => {
@@ -214,15 +215,7 @@ impl PartitionState {
             state.iter().for_each(|state| filter.add(&key, state));
         }
         self.deltas.changed(&key, changed);
-        if let Some(held) = held {
-            self.digest.remove_hash(self.hashes.take(&key, held));
-        }
-        if let Some(state) = &state {
-            self.digest.add_hash(self.hashes.add(&key, state));
-        }
-        if let Some(recount) = &mut self.recount {
-            recount.replace(&key, held, state.as_ref());
-        }
+        self.update_digest(&key, held, state.as_ref());
         // A lost record stays partial until it is restored, whatever is merged meanwhile.
         if (is_partial || self.lost.contains_key(&key)) && state.is_some() {
             self.partial.insert(key);
@@ -235,16 +228,59 @@ impl PartitionState {
             (None, Some(_)) => self.stored_keys.add(&key),
             (Some(_), Some(_)) => {}
         }
-        self.set(key, state);
+        self.set(key, || state);
     }
 
-    fn set(&mut self, key: Key, state: Option<Bytes>) {
-        let slot = Slot { state, pinned: true, used: true };
-        let bytes = slot.bytes();
-        let bytes_before = self.insert(key, slot);
-        // One that has changed before counts already, as large as it was then.
-        let counted = if self.dirty.insert(key) { 0 } else { bytes_before };
-        self.dirty_bytes = (self.dirty_bytes + bytes).saturating_sub(counted);
+    /// Overwrites attributes of a record, and gives its new state. `held` is the old one as [`Self::look_up`] gave it.
+    pub(super) fn patch<'n>(
+        &mut self,
+        key: Key,
+        held: Bytes,
+        patch: &Patch,
+        names: impl Iterator<Item = &'n Name>,
+    ) -> Bytes {
+        self.filter.iter().for_each(|filter| filter.changed(&key));
+        self.deltas.overwritten(&key, names);
+        self.update_digest(&key, Some(&held), None);
+        let mut state = Bytes::new();
+        self.set(key, || {
+            state = patch.apply(held);
+            Some(state.clone())
+        });
+        self.update_digest(&key, None, Some(&state));
+        state
+    }
+
+    fn update_digest(&mut self, key: &Key, removed: Option<&Bytes>, added: Option<&Bytes>) {
+        if let Some(removed) = removed {
+            self.digest.remove_hash(self.hashes.take(key, removed));
+        }
+        if let Some(added) = added {
+            self.digest.add_hash(self.hashes.add(key, added));
+        }
+        if let Some(recount) = &mut self.recount {
+            recount.replace(key, removed, added);
+        }
+    }
+
+    /// The slot gives up the old state before the new one is made, so that a patch can use its memory.
+    fn set(&mut self, key: Key, state: impl FnOnce() -> Option<Bytes>) {
+        let slot = self.slots.entry(key).or_insert_with(|| {
+            self.slots_bytes += SLOT_BYTES;
+            Slot::default()
+        });
+        let (bytes_before, was_dirty) = (slot.bytes(), slot.dirty);
+        self.cached -= u64::from(slot.state.take().is_some());
+        *slot = Slot { state: state(), pinned: true, dirty: true, used: true };
+        self.cached += u64::from(slot.state.is_some());
+        self.slots_bytes = self.slots_bytes + slot.bytes() - bytes_before;
+        self.dirty_bytes += slot.bytes();
+        if was_dirty {
+            // It counts already, as large as it was then.
+            self.dirty_bytes = self.dirty_bytes.saturating_sub(bytes_before);
+        } else {
+            self.dirty.insert(key);
+        }
         self.metadata_changed = true;
     }
 

@@ -21,7 +21,7 @@ impl PartitionState {
         self.lost.insert(key, self.vectors.seen());
         self.ahead_of_log.lose(&key);
         self.deltas.corrupt(key);
-        self.set(key, None);
+        self.set(key, || None);
     }
 
     /// Takes note that what `vector` names of a record was not sent with the rest.

@@ -47,9 +47,12 @@ impl PartitionState {
         let digest = self.digest();
         self.hashes.clear();
         self.flushing_block = self.first_block.take();
-        let (slots, deltas) = (&self.slots, &mut self.deltas);
+        let (slots, deltas) = (&mut self.slots, &mut self.deltas);
         let take = |key: &Key| {
-            let state = slots.get(key).and_then(|slot| slot.state.clone());
+            let state = slots.get_mut(key).and_then(|slot| {
+                slot.dirty = false;
+                slot.state.clone()
+            });
             let is_large = state.as_ref().is_some_and(|state| state.len() >= base_bytes_min);
             Taken { key: *key, base: deltas.taken(*key, is_large), state }
         };

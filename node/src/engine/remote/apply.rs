@@ -167,6 +167,11 @@ impl Shared {
             let due_ms = (hlc >> 16).saturating_sub(self.config.clock_offset_max_ms);
             return Ok(Outcome::Deferred { due_ms });
         }
+        if let Some(patch) = self.patch_for(partition, &entry.key, &fragment) {
+            let apply =
+                |partition: &mut PartitionState| self.apply_patch(partition, entry.key, patch, &fragment);
+            return self.log_entry(partition, entry, hlc, apply);
+        }
         let change = match self.merge_into(partition, entry.key, fragment, loaded, now_ms) {
             Ok(Merged::Cold { evictions }) => return Ok(Outcome::Cold { evictions }),
             // An entry that changes nothing is logged all the same, or its origin's numbers would
@@ -175,17 +180,29 @@ impl Shared {
             Ok(Merged::Changed(change)) => Some(change),
             Err(error) => return Ok(self.refuse(partition, entry, error.to_string())),
         };
-        let entry = Arc::new(entry.clone());
-        let block = self.log.append(&entry, hlc, u64::MAX)?;
+        self.log_entry(partition, entry, hlc, |partition| {
+            if let Some(change) = change {
+                self.apply_change(partition, entry.key, change);
+            }
+        })
+    }
+
+    /// Appends an entry to the log; only then `apply` changes its record.
+    fn log_entry(
+        &self,
+        partition: &mut PartitionState,
+        entry: &LogEntry,
+        hlc: u64,
+        apply: impl FnOnce(&mut PartitionState),
+    ) -> Result<Outcome, EngineError> {
+        let (dot, block) = (entry.dot(), self.log.append(entry, hlc, u64::MAX)?);
         if partition.vectors.add(dot) != Added::New {
             return Ok(Outcome::Known);
         }
         partition.index.add(dot, block);
         partition.logged(block);
-        if let Some(change) = change {
-            self.apply_change(partition, entry.key, change);
-        }
-        Ok(Outcome::New(entry))
+        apply(partition);
+        Ok(Outcome::New(Arc::new(entry.clone())))
     }
 
     /// Decodes and validates an entry's fragment.

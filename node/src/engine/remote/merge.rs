@@ -6,6 +6,7 @@ use crate::engine::partition::deltas::Changed;
 use crate::engine::partition::{Loaded, Lookup, PartitionState};
 use crate::engine::shared::Shared;
 use crate::session::codec::excerpt;
+use crate::session::codec::patch::Patch;
 use crate::session::{DecodeError, Key, Liveness, Session};
 
 /// A record's change.
@@ -113,6 +114,33 @@ impl Shared {
         session.merge(other);
         let state = session.encode();
         Ok((session, state, was_live))
+    }
+
+    /// The record and its patch, if the record is in memory and a patch merges the fragment into it.
+    pub(in crate::engine) fn patch_for(
+        &self,
+        partition: &mut PartitionState,
+        key: &Key,
+        fragment: &Session,
+    ) -> Option<(Bytes, Patch)> {
+        let Lookup::Held(held) = partition.look_up(key, None) else { return None };
+        let patch = Patch::of_fragment(&held, fragment, &self.decode)?;
+        (patch.patched_bytes(&held) <= self.config.limits.session_bytes_max).then_some((held, patch))
+    }
+
+    /// Applies what [`Self::patch_for`] has given.
+    pub(in crate::engine) fn apply_patch(
+        &self,
+        partition: &mut PartitionState,
+        key: Key,
+        (held, patch): (Bytes, Patch),
+        fragment: &Session,
+    ) {
+        let whole = || self.merged_whole(&held, fragment.clone()).map(|(_, state, _)| state);
+        let expected = self.config.verify_excerpts.then(whole);
+        let names = fragment.body().into_iter().flat_map(|body| body.attributes.keys());
+        let state = partition.patch(key, held, &patch, names);
+        assert!(expected.is_none_or(|it| it == Ok(state)), "a patch is not the merge into the whole session");
     }
 
     /// Puts a merged state in the place of the record.

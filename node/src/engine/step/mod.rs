@@ -10,6 +10,7 @@ use crate::session::{
 use crate::engine::command::{Changes, Command, Create, Expectation, Reply, Rotate, SetChange, Update};
 use crate::engine::validate::limits::{check_auth, check_changes, check_create, check_grace, check_state};
 use merge::merge;
+pub(super) use overwrite::overwrite;
 
 /// A touch is passed over unless it moves the idle deadline by more than this share of the idle time-out.
 const TOUCH_SHARE: u64 = 20;
@@ -229,7 +230,7 @@ fn touch(mut state: Session, ctx: &StepContext<'_>) -> Result<Step, StepError> {
     let idle_timeout_ms = state.idle_timeout_ms();
     let Root::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
     let mut fragment = None;
-    if moves(body, idle_timeout_ms, ctx.now_ms) {
+    if moves(body.last_seen_ms, idle_timeout_ms, ctx.now_ms) {
         body.last_seen_ms = ctx.now_ms;
         if planted!(TouchExtendsAbsolute) {
             state.birth.absolute_deadline_ms += idle_timeout_ms;
@@ -244,27 +245,35 @@ fn touch(mut state: Session, ctx: &StepContext<'_>) -> Result<Step, StepError> {
 /// Moves the idle deadline and changes the idle time-out of a session whose own is `held_ms`, as far
 /// as that is asked for and makes a difference.
 fn use_it(fragment: &mut Body, body: &Body, held_ms: u64, update: &Update, ctx: &StepContext<'_>) {
-    if !update.touch && update.idle_timeout_ms.is_none() {
-        return;
-    }
-    let wanted_ms = update.idle_timeout_ms.map_or(held_ms, |ms| ctx.limits.nearest_idle_timeout_ms(ms));
-    let slack_ms = (wanted_ms / TOUCH_SHARE).min(IDLE_TIMEOUT_SLACK_MS);
-    let ends_ms = ctx.now_ms.saturating_add(wanted_ms);
-    // Who keeps to one end, whatever the use, asks for less time each time.
-    let end_moves_ms = ends_ms.abs_diff(body.last_seen_ms.saturating_add(held_ms));
-    let is_same = wanted_ms.abs_diff(held_ms) <= slack_ms || end_moves_ms <= slack_ms;
-    let is_exact = !update.exact_deadline || end_moves_ms <= EXACT_MS;
-    if is_same && is_exact && !moves(body, wanted_ms.min(held_ms), ctx.now_ms) {
-        return;
-    }
+    let Some(wanted_ms) = idle_timeout_after_use_ms(body.last_seen_ms, held_ms, update, ctx) else { return };
     fragment.last_seen_ms = ctx.now_ms;
     if wanted_ms != held_ms {
         fragment.idle_timeout_ms = body.idle_timeout_ms.write(ctx.dot, ctx.stamp.hlc, Some(wanted_ms));
     }
 }
 
-fn moves(body: &Body, idle_timeout_ms: u64, now_ms: u64) -> bool {
-    now_ms.saturating_sub(body.last_seen_ms) > idle_timeout_ms / TOUCH_SHARE
+/// None if the update is no use of the session, or one that is passed over.
+fn idle_timeout_after_use_ms(
+    last_seen_ms: u64,
+    held_ms: u64,
+    update: &Update,
+    ctx: &StepContext<'_>,
+) -> Option<u64> {
+    if !update.touch && update.idle_timeout_ms.is_none() {
+        return None;
+    }
+    let wanted_ms = update.idle_timeout_ms.map_or(held_ms, |ms| ctx.limits.nearest_idle_timeout_ms(ms));
+    let slack_ms = (wanted_ms / TOUCH_SHARE).min(IDLE_TIMEOUT_SLACK_MS);
+    let ends_ms = ctx.now_ms.saturating_add(wanted_ms);
+    // Who keeps to one end, whatever the use, asks for less time each time.
+    let end_moves_ms = ends_ms.abs_diff(last_seen_ms.saturating_add(held_ms));
+    let is_same = wanted_ms.abs_diff(held_ms) <= slack_ms || end_moves_ms <= slack_ms;
+    let is_exact = !update.exact_deadline || end_moves_ms <= EXACT_MS;
+    (!is_same || !is_exact || moves(last_seen_ms, wanted_ms.min(held_ms), ctx.now_ms)).then_some(wanted_ms)
+}
+
+fn moves(last_seen_ms: u64, idle_timeout_ms: u64, now_ms: u64) -> bool {
+    now_ms.saturating_sub(last_seen_ms) > idle_timeout_ms / TOUCH_SHARE
 }
 
 fn revoke(
@@ -387,6 +396,7 @@ fn change_set(body: &Body, sets: &mut BTreeMap<Name, Members>, change: &SetChang
 }
 
 mod merge;
+mod overwrite;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]

@@ -35,6 +35,17 @@ impl Shared {
         changed.unwrap_or_else(|| self.change_whole(held, command, ctx))
     }
 
+    /// The record and the fragment that a command makes of the whole session, to compare a patch with.
+    pub(super) fn encoded_change(
+        &self,
+        held: &Bytes,
+        command: &Command,
+        ctx: &StepContext<'_>,
+    ) -> Option<(Bytes, Bytes)> {
+        let (step, record) = self.change_whole(Some(held), command, ctx).ok()?;
+        Some((record, step.fragment?.encode()))
+    }
+
     /// None if the command takes the whole session.
     fn change_excerpt(
         &self,

@@ -13,7 +13,7 @@ use crate::engine::partition::deltas::Changed;
 use crate::engine::partition::idempotency::{Outcome, Window};
 use crate::engine::partition::{Loaded, Lookup, PartitionState};
 use crate::engine::shared::Shared;
-use crate::engine::step::{StepContext, StepError};
+use crate::engine::step::{StepContext, StepError, overwrite};
 use crate::engine::validate::limits::check_encoded;
 use crate::session::hlc::from_wall_ms;
 use crate::session::{Dot, Key, Stamp, Unread};
@@ -62,7 +62,7 @@ impl Shared {
         &self,
         partition: &mut PartitionState,
         key: Key,
-        held: Option<Bytes>,
+        mut held: Option<Bytes>,
         command: &Command,
         options: &ExecuteOptions,
         now_ms: u64,
@@ -74,6 +74,18 @@ impl Shared {
         let limits = options.limits.as_deref().unwrap_or(configured);
         let (stamp, unread) = (Stamp { hlc, origin }, Unread::default());
         let ctx = StepContext { dot, stamp, now_ms, shown: options.shown, limits, unread };
+        if let (Some(record), Command::Update(update)) = (&mut held, command)
+            && let Some((patch, fragment)) = overwrite(record, update, &ctx, &self.decode)
+        {
+            let expected = self.config.verify_excerpts.then(|| self.encoded_change(record, command, &ctx));
+            let (entry, block) = self.log_write(partition, key, fragment, options, &ctx)?;
+            let names = update.changes.set_attributes.iter().map(|(name, _)| name);
+            let state = partition.patch(key, std::mem::take(record), &patch, names);
+            let is_same = expected.is_none_or(|it| it == Some((state.clone(), entry.fragment.clone())));
+            assert!(is_same, "a patch is not the change of the whole session");
+            self.commits.push(entry);
+            return Ok((Outcome { reply: Reply::Updated, dot: Some(dot), block: Some(block) }, state));
+        }
         let (step, state) = self.change(held.as_ref(), command, &ctx)?;
         let Some(fragment) = step.fragment else {
             let outcome = Outcome { reply: step.reply, dot: None, block: None };
@@ -82,22 +94,34 @@ impl Shared {
         check_encoded(state.len(), limits)?;
         let changed = Changed::by(&fragment, held.as_ref(), self.config.base_bytes_min);
         let fragment = if fragment == step.state { state.clone() } else { fragment.encode() };
-        let (ack, trace) = (options.ack, options.trace.clone());
-        let entry = Arc::new(LogEntry { origin, seq: dot.seq, key, ack, fragment, trace });
-        let hlc_max =
-            self.ahead_max_ms().map_or(u64::MAX, |ahead_ms| from_wall_ms(now_ms.saturating_add(ahead_ms)));
-        // The last call that can fail, and it fails before it appends: memory and log change
-        // together.
-        let block = self.log.append(&entry, hlc, hlc_max)?;
-        partition.vectors.add(dot);
-        partition.index.add(dot, block);
-        partition.logged(block);
+        let (entry, block) = self.log_write(partition, key, fragment, options, &ctx)?;
         partition.replace(key, held.as_ref(), Some(state.clone()), !step.state.complete, changed);
         if let Some(held) = held.filter(|_| step.state.has_ended()) {
             self.ended_cache.remember(key, held, None);
         }
         self.commits.push(entry);
         Ok((Outcome { reply: step.reply, dot: Some(dot), block: Some(block) }, state))
+    }
+
+    /// Appends a write to the log, and says in which block it is. The last call of a commit that can fail, and it fails
+    /// before it appends: memory and log change together.
+    fn log_write(
+        &self,
+        partition: &mut PartitionState,
+        key: Key,
+        fragment: Bytes,
+        options: &ExecuteOptions,
+        &StepContext { dot, stamp, now_ms, .. }: &StepContext<'_>,
+    ) -> Result<(Arc<LogEntry>, u64), EngineError> {
+        let (ack, trace) = (options.ack, options.trace.clone());
+        let entry = Arc::new(LogEntry { origin: dot.origin, seq: dot.seq, key, ack, fragment, trace });
+        let hlc_max =
+            self.ahead_max_ms().map_or(u64::MAX, |ahead_ms| from_wall_ms(now_ms.saturating_add(ahead_ms)));
+        let block = self.log.append(&entry, stamp.hlc, hlc_max)?;
+        partition.vectors.add(dot);
+        partition.index.add(dot, block);
+        partition.logged(block);
+        Ok((entry, block))
     }
 
     fn done(&self, partition: &mut PartitionState, key: &Key, outcome: Outcome, state: Bytes) -> Attempt {

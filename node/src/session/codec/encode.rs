@@ -7,8 +7,8 @@ use super::write::Writer;
 use super::{IDLE_TIMEOUT, Section, head};
 use crate::session::counter::Share;
 use crate::session::{
-    AuthBlock, Body, Counter, Members, Presence, Register, Replays, Root, Rotation, Session, Stamp, Value,
-    ValueKind, VersionVector,
+    AuthBlock, Body, Counter, Dot, Members, Presence, Register, Replays, Root, Rotation, Session, Stamp,
+    Value, ValueKind, VersionVector,
 };
 
 /// Writes content item by item, whole or as an excerpt.
@@ -21,8 +21,7 @@ pub(super) struct Encoder {
 pub(super) fn session(session: &Session) -> Bytes {
     let origins = Origins::of(session);
     let mut out = Writer::new(256);
-    let revoked = matches!(session.root, Root::Revoked(_));
-    head::write(&mut out, &session.birth, &origins, revoked, session.complete);
+    head::write(&mut out, &head::Head::of(session), &origins);
     let mut encoder = Encoder { out, origins, created_ms: session.birth.created.wall_ms() };
     match &session.root {
         Root::Live(body) => encoder.body(body),
@@ -82,16 +81,26 @@ impl Encoder {
     pub(super) fn register<T>(&mut self, register: &Register<T>, value: impl Fn(&mut Self, Option<&T>)) {
         let writes = register.writes();
         for (i, write) in writes.iter().enumerate() {
-            let more = u64::from(i + 1 < writes.len());
-            let has_seen = u64::from(!write.seen.dots.is_empty());
-            self.out.varint(self.origins.index(write.dot.origin) << 2 | has_seen << 1 | more);
-            self.out.varint(write.dot.seq);
-            if has_seen == 1 {
-                self.vector(&write.seen);
-            }
-            self.out.hlc(write.hlc, self.created_ms);
+            self.write_head(write.dot, dots(&write.seen), write.hlc, i + 1 < writes.len());
             value(self, write.value.as_ref());
         }
+    }
+
+    /// A write up to its value.
+    pub(super) fn write_head(
+        &mut self,
+        dot: Dot,
+        seen: impl ExactSizeIterator<Item = Dot>,
+        hlc: u64,
+        has_more: bool,
+    ) {
+        let has_seen = seen.len() > 0;
+        self.out.varint(self.origins.index(dot.origin) << 2 | u64::from(has_seen) << 1 | u64::from(has_more));
+        self.out.varint(dot.seq);
+        if has_seen {
+            self.vector(seen);
+        }
+        self.out.hlc(hlc, self.created_ms);
     }
 
     fn stamp(&mut self, stamp: Stamp) {
@@ -99,9 +108,9 @@ impl Encoder {
         self.out.varint(self.origins.index(stamp.origin));
     }
 
-    fn vector(&mut self, vector: &VersionVector) {
-        self.out.varint(vector.dots.len() as u64);
-        for (&origin, &seq) in &vector.dots {
+    fn vector(&mut self, dots: impl ExactSizeIterator<Item = Dot>) {
+        self.out.varint(dots.len() as u64);
+        for Dot { origin, seq } in dots {
             self.out.varint(self.origins.index(origin));
             self.out.varint(seq);
         }
@@ -163,7 +172,7 @@ impl Encoder {
             list.iter().for_each(|text| self.out.bytes(text.as_bytes()));
         }
         self.out.bytes(&auth.csrf_secret);
-        self.vector(&auth.epoch_seen);
+        self.vector(dots(&auth.epoch_seen));
     }
 
     pub(super) fn counter(&mut self, counter: &Counter) {
@@ -195,6 +204,10 @@ impl Encoder {
             self.out.varint(seq);
         }
     }
+}
+
+fn dots(vector: &VersionVector) -> impl ExactSizeIterator<Item = Dot> {
+    vector.dots.iter().map(|(&origin, &seq)| Dot { origin, seq })
 }
 
 /// Small distances in either direction become small numbers.

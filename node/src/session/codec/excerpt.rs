@@ -36,19 +36,31 @@ pub(crate) struct Parts<'n> {
 impl<'n> Parts<'n> {
     /// What a fragment is about; none if it changes more than an excerpt has.
     pub(crate) fn of(fragment: &'n Session) -> Option<Self> {
-        let Body { last_seen_ms: _, idle_timeout_ms, lapsed, ids, replays, auth, attributes, counters, sets } =
-            fragment.body().filter(|_| !fragment.complete)?;
-        let has_entries_alone = lapsed.is_none()
-            && idle_timeout_ms.is_empty()
-            && ids.is_empty()
-            && replays.is_empty()
-            && auth.is_empty();
-        has_entries_alone.then(|| Self {
-            attributes: names(attributes),
-            counters: names(counters),
-            sets: names(sets),
-        })
+        let Body { attributes, counters, sets, .. } = entries_alone(fragment)?;
+        Some(Self { attributes: names(attributes), counters: names(counters), sets: names(sets) })
     }
+}
+
+/// The content of a fragment that changes nothing but entries and the last use.
+pub(super) fn entries_alone(fragment: &Session) -> Option<&Body> {
+    let body = fragment.body().filter(|_| !fragment.complete)?;
+    let Body {
+        last_seen_ms: _,
+        attributes: _,
+        counters: _,
+        sets: _,
+        idle_timeout_ms,
+        lapsed,
+        ids,
+        replays,
+        auth,
+    } = body;
+    let is_alone = lapsed.is_none()
+        && idle_timeout_ms.is_empty()
+        && ids.is_empty()
+        && replays.is_empty()
+        && auth.is_empty();
+    is_alone.then_some(body)
 }
 
 fn names<T>(entries: &BTreeMap<Name, T>) -> Vec<&str> {

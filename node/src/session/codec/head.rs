@@ -4,7 +4,7 @@ use super::origins::Origins;
 use super::read::Reader;
 use super::write::Writer;
 use super::{DecodeError, EPOCH_MS, VERSION};
-use crate::session::{Birth, Stamp};
+use crate::session::{Birth, Session, Stamp};
 
 /// Times are written in the longest of these units, in milliseconds, that loses nothing.
 const UNITS_MS: [u64; 3] = [1, 1_000, 60_000];
@@ -15,7 +15,7 @@ const UNIT_SHIFT: u8 = 2;
 pub(super) const VERSION_SHIFT: u8 = 4;
 
 /// The head of a record, its namespace still in place.
-#[derive(Debug)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Head<'a> {
     pub(crate) revoked: bool,
     pub(crate) complete: bool,
@@ -25,20 +25,30 @@ pub(crate) struct Head<'a> {
     pub(crate) idle_timeout_ms: u64,
 }
 
-pub(super) fn write(out: &mut Writer, birth: &Birth, origins: &Origins, revoked: bool, complete: bool) {
-    let lifetime_ms = birth.absolute_deadline_ms.wrapping_sub(birth.created.wall_ms());
-    let unit = longest_unit(lifetime_ms, birth.idle_timeout_ms);
+impl<'a> Head<'a> {
+    pub(super) fn of(session: &'a Session) -> Self {
+        let Birth { ref namespace, created, absolute_deadline_ms, idle_timeout_ms } = session.birth;
+        let (revoked, complete) = (session.body().is_none(), session.complete);
+        Self { revoked, complete, namespace, created, absolute_deadline_ms, idle_timeout_ms }
+    }
+}
+
+pub(super) fn write(out: &mut Writer, head: &Head<'_>, origins: &Origins) {
+    let Head { revoked, complete, .. } = *head;
+    let lifetime_ms = head.absolute_deadline_ms.wrapping_sub(head.created.wall_ms());
+    let unit = longest_unit(lifetime_ms, head.idle_timeout_ms);
     let unit_ms = UNITS_MS[usize::from(unit)];
     // A revocation is complete by itself.
     let complete = revoked || complete;
     out.byte(VERSION << VERSION_SHIFT | unit << UNIT_SHIFT | u8::from(complete) << 1 | u8::from(revoked));
-    out.bytes(birth.namespace.as_bytes());
+    out.bytes(head.namespace.as_bytes());
     origins.write(out);
-    out.hlc(birth.created.hlc, EPOCH_MS);
+    out.hlc(head.created.hlc, EPOCH_MS);
     out.varint(lifetime_ms / unit_ms);
-    out.varint(birth.idle_timeout_ms / unit_ms);
+    out.varint(head.idle_timeout_ms / unit_ms);
 }
 
+#[inline(always)]
 pub(crate) fn read<'a>(reader: &mut Reader<'a>) -> Result<(Head<'a>, Origins), DecodeError> {
     let flags = reader.byte()?;
     let found = flags >> VERSION_SHIFT;

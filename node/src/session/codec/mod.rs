@@ -28,6 +28,7 @@ mod error;
 pub(crate) mod excerpt;
 mod head;
 mod origins;
+pub(crate) mod patch;
 mod read;
 mod shape;
 #[cfg(test)]

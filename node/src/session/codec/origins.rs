@@ -1,7 +1,5 @@
 //! The record's table of origins: each is written once, then named by its index.
 
-use std::collections::BTreeSet;
-
 use smallvec::SmallVec;
 
 use super::DecodeError;
@@ -18,15 +16,21 @@ pub(crate) struct Origins {
 }
 
 impl Origins {
+    pub(super) fn new(creator: Origin) -> Self {
+        Self { table: SmallVec::from_slice(&[creator]), used: SmallVec::new() }
+    }
+
     pub(super) fn of(session: &Session) -> Self {
-        let creator = session.birth.created.origin;
-        let mut others = BTreeSet::new();
-        collect(session, &mut |origin| {
-            if origin != creator {
-                others.insert(origin);
-            }
-        });
-        Self { table: std::iter::once(creator).chain(others).collect(), used: SmallVec::new() }
+        let mut origins = Self::new(session.birth.created.origin);
+        collect(session, &mut |origin| origins.add(origin));
+        origins
+    }
+
+    /// Before any index is given out.
+    pub(super) fn add(&mut self, origin: Origin) {
+        if !self.contains(origin) {
+            self.table.insert(self.index(origin) as usize, origin);
+        }
     }
 
     /// The index of an origin that was collected.
@@ -54,6 +58,7 @@ impl Origins {
         }
     }
 
+    #[inline(always)]
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let mut table: SmallVec<[Origin; 4]> = SmallVec::new();
         loop {

@@ -4,6 +4,7 @@ mod changes;
 mod lifecycle;
 mod limits;
 mod merge;
+mod patches;
 mod rotation;
 
 use bytes::Bytes;

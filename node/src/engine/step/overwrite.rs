@@ -1,0 +1,46 @@
+//! PURE. An update that only overwrites attributes, as a patch of the record.
+
+use bytes::Bytes;
+
+use super::{StepContext, idle_timeout_after_use_ms};
+use crate::engine::command::{Changes, Update};
+use crate::engine::validate::limits::{check_changes, check_encoded, check_state};
+use crate::session::codec::patch::{Located, Patch};
+use crate::session::{Body, DecodeLimits, IdVerdict, Liveness, SessionView};
+
+/// What [`step`](super::step) makes of an update: the change of the record, and the encoded fragment. None if the update
+/// does more, changes nothing, or is to be refused. `step` alone decides about those.
+pub(in crate::engine) fn overwrite(
+    record: &Bytes,
+    update: &Update,
+    ctx: &StepContext<'_>,
+    decode: &DecodeLimits,
+) -> Option<(Patch, Bytes)> {
+    let Changes { set_attributes, remove_attributes, add_counters, change_sets, set_auth } = &update.changes;
+    let is_overwrite = remove_attributes.is_empty()
+        && add_counters.is_empty()
+        && change_sets.is_empty()
+        && set_auth.is_none()
+        && update.expected.is_empty();
+    if !is_overwrite {
+        return None;
+    }
+    let view = SessionView::open(record, decode).ok()?;
+    if view.liveness(ctx.now_ms) != Liveness::Live
+        || view.judge_id(&ctx.shown, ctx.now_ms) != IdVerdict::Current
+    {
+        return None;
+    }
+    let held_ms = view.idle_timeout_ms();
+    let last_seen_ms = match idle_timeout_after_use_ms(view.last_seen_ms(), held_ms, update, ctx) {
+        Some(wanted_ms) if wanted_ms == held_ms => ctx.now_ms,
+        None if !set_attributes.is_empty() => 0,
+        _ => return None,
+    };
+    check_changes(&update.changes, ctx.limits).ok()?;
+    let located = Located::find(record, set_attributes.iter().map(|(name, _)| name), decode).ok()??;
+    check_state(&Body::default(), &located.entries, ctx.limits).ok()?;
+    let (patch, fragment) = located.write((ctx.dot, ctx.stamp.hlc), set_attributes, last_seen_ms)?;
+    check_encoded(patch.patched_bytes(record), ctx.limits).ok()?;
+    Some((patch, fragment))
+}
