@@ -87,11 +87,14 @@ pub(super) fn check_adopted_id(id: &str, allowed: bool) -> Result<(), Failure> {
     check_characters("adopted_session_id", id, ADOPTED_ID_BYTES_MIN)
 }
 
+/// Whether all characters are visible ASCII, and none is the separator, which is the last of these.
+pub(crate) fn has_id_characters(id: &str) -> bool {
+    // Without an early end, many bytes are checked at a time.
+    id.bytes().fold(true, |valid, byte| valid & (b'!'..SEPARATOR as u8).contains(&byte))
+}
+
 fn check_characters(field: &str, id: &str, least: usize) -> Result<(), Failure> {
-    // The separator is the last visible character. Without an early end, many bytes are checked at a time.
-    let valid = (least..=ID_BYTES_MAX).contains(&id.len())
-        && id.bytes().fold(true, |valid, byte| valid & (b'!'..SEPARATOR as u8).contains(&byte));
-    if valid {
+    if (least..=ID_BYTES_MAX).contains(&id.len()) && has_id_characters(id) {
         return Ok(());
     }
     Err(Failure::field(

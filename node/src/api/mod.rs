@@ -45,3 +45,4 @@ pub use starting::while_starting;
 pub use token_endpoints::{TokenEndpoints, Unanswered};
 
 pub use crate::status;
+pub(crate) use ids::has_id_characters;

@@ -109,13 +109,13 @@ impl Connection {
 
     async fn converse(&mut self, stream: &mut Box<dyn env::Connection>, stopping: CancellationToken) {
         let (mut reader, mut input, mut output) = (Reader::default(), BytesMut::new(), BytesMut::new());
+        // Of this connection alone: to ask the common token takes a lock that all connections share.
+        let mut stopped = std::pin::pin!(stopping.child_token().cancelled_owned());
         while !self.is_over {
             let limits = if self.is_admitted() { self.shared.limits } else { BEFORE_LOGIN };
             match reader.next(&mut input, limits) {
                 Ok(Some(command)) => {
-                    for reply in self.execute(command).await {
-                        reply.write(self.version, &mut output);
-                    }
+                    self.execute(&command, &mut output).await;
                     if output.len() >= SEND_BYTES && !send(stream, &mut output).await {
                         return;
                     }
@@ -134,8 +134,8 @@ impl Connection {
                             }
                             None => return,
                         },
-                        () = stopping.cancelled() => return,
-                        () = tokio::time::sleep(PATIENCE), if !self.is_admitted() => return,
+                        () = &mut stopped => return,
+                        () = async { tokio::time::sleep(PATIENCE).await }, if !self.is_admitted() => return,
                     };
                     if !received.is_ok_and(|bytes| bytes > 0) {
                         return;

@@ -1,5 +1,7 @@
 //! PURE. Reads the parts of commands.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 
 use crate::redis::error::{Answer, NOT_AN_INTEGER, SYNTAX, error};
@@ -10,8 +12,12 @@ use crate::redis::protocol::Reply;
 const REPEATED_BYTES_MAX: usize = 64;
 
 /// A word in capitals, for comparison.
-pub(super) fn name_of(part: &[u8]) -> String {
-    String::from_utf8_lossy(&part[..part.len().min(REPEATED_BYTES_MAX)]).to_ascii_uppercase()
+pub(super) fn name_of(part: &[u8]) -> Cow<'_, str> {
+    let mut name = String::from_utf8_lossy(&part[..part.len().min(REPEATED_BYTES_MAX)]);
+    if name.bytes().any(|byte| byte.is_ascii_lowercase()) {
+        name.to_mut().make_ascii_uppercase();
+    }
+    name
 }
 
 /// A client's own words, as an error may repeat them.
@@ -77,7 +83,7 @@ impl Options {
         while let Some(part) = parts.next() {
             let option = name_of(part);
             let form = TimeForm::of(&option);
-            match (option.as_str(), form) {
+            match (option.as_ref(), form) {
                 ("NX", _) if read.condition != Condition::IfPresent => read.condition = Condition::IfAbsent,
                 ("XX", _) if read.condition != Condition::IfAbsent => read.condition = Condition::IfPresent,
                 ("GET", _) => read.returns_old = true,

@@ -59,7 +59,7 @@ impl Command<'_> {
         let channels = &self.shared.channels;
         match (self.name, self.parts) {
             ("PUBLISH", [channel, message]) => Ok(count(channels.publish(channel, message))),
-            ("PUBSUB", [action, names @ ..]) => match name_of(action).as_str() {
+            ("PUBSUB", [action, names @ ..]) => match name_of(action).as_ref() {
                 "NUMPAT" => Ok(count(channels.patterns())),
                 "NUMSUB" => {
                     let heard =

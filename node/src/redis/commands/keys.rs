@@ -58,7 +58,7 @@ impl Command<'_> {
                     self.keyspace.caller().admit(
                         self.name,
                         Role::Admin,
-                        &self.keyspace.namespace(*database),
+                        self.keyspace.namespace(*database),
                     )?;
                 }
                 self.keyspace.flush(&all).await?;

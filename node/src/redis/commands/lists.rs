@@ -41,7 +41,7 @@ impl Command<'_> {
         let Ok(cursor) = u64::try_from(integer(cursor)?) else { return error("ERR invalid cursor") };
         let (mut pattern, mut count) = (Bytes::from_static(b"*"), COUNT);
         for option in options.chunks(2) {
-            match (name_of(&option[0]).as_str(), option.get(1)) {
+            match (name_of(&option[0]).as_ref(), option.get(1)) {
                 ("MATCH", Some(wanted)) => pattern = wanted.clone(),
                 ("COUNT", Some(wanted)) => match usize::try_from(integer(wanted)?) {
                     Ok(wanted @ 1..) => count = wanted.min(COUNT_MAX),

@@ -10,7 +10,7 @@ mod server;
 mod sets;
 mod strings;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use self::arguments::{name_of, text};
 use super::connection::{Connection, Shared};
@@ -59,19 +59,19 @@ struct Command<'a> {
 
 impl Connection {
     /// Carries out one command. There is one reply, or more if it is about several channels.
-    pub(super) async fn execute(&mut self, parts: Vec<Bytes>) -> Vec<Reply> {
-        let Some((name, rest)) = parts.split_first() else { return vec![Reply::Nil] };
+    pub(super) async fn execute(&mut self, parts: &[Bytes], out: &mut BytesMut) {
+        let Some((name, rest)) = parts.split_first() else { return Reply::Nil.write(self.version, out) };
         let name = name_of(name);
-        if !self.is_admitted() && !BEFORE_LOGIN.contains(&name.as_str()) {
-            return vec![Reply::Error("NOAUTH Authentication required.".to_owned())];
+        if !self.is_admitted() && !BEFORE_LOGIN.contains(&name.as_ref()) {
+            return Reply::Error("NOAUTH Authentication required.".to_owned()).write(self.version, out);
         }
         match self.of_subscriptions(&name, rest) {
-            Some(replies) => replies,
-            None => vec![self.execute_or_queue(&name, parts).await],
+            Some(replies) => replies.iter().for_each(|reply| reply.write(self.version, out)),
+            None => self.execute_or_queue(&name, parts).await.write(self.version, out),
         }
     }
 
-    async fn execute_or_queue(&mut self, name: &str, parts: Vec<Bytes>) -> Reply {
+    async fn execute_or_queue(&mut self, name: &str, parts: &[Bytes]) -> Reply {
         match (name, &mut self.queue) {
             ("MULTI", Some(_)) => Reply::Error("ERR MULTI calls can not be nested".to_owned()),
             ("MULTI", queue) => {
@@ -89,7 +89,7 @@ impl Connection {
                 Some(_) => Reply::OK,
                 None => Reply::Error("ERR DISCARD without MULTI".to_owned()),
             },
-            (_, Some(queue)) => queue.add(parts),
+            (_, Some(queue)) => queue.add(parts.to_vec()),
             _ => {
                 let rest = parts.get(1..).unwrap_or_default();
                 self.run(name, rest).await.unwrap_or_else(|refused| refused)
@@ -141,7 +141,7 @@ impl Command<'_> {
         self.keyspace.caller().admit(
             self.name,
             role_of(self.name),
-            &self.keyspace.namespace(self.database),
+            self.keyspace.namespace(self.database),
         )?;
         match self.name {
             "GET" | "SET" | "SETEX" | "PSETEX" | "SETNX" | "GETSET" | "GETDEL" | "GETEX" | "MGET"

@@ -20,7 +20,7 @@ impl Command<'_> {
                 Some(script) => self.evaluate(&script, count, rest).await,
                 None => error("NOSCRIPT No matching script. Please use EVAL."),
             },
-            ("SCRIPT", [action, rest @ ..]) => match (name_of(action).as_str(), rest) {
+            ("SCRIPT", [action, rest @ ..]) => match (name_of(action).as_ref(), rest) {
                 ("LOAD", [script]) => Ok(Reply::bulk(scripts.keep(script))),
                 ("EXISTS", [_, ..]) => {
                     let are_there =

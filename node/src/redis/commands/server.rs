@@ -59,7 +59,7 @@ impl Connection {
         };
         let mut rest = parts.get(1..).unwrap_or_default();
         while let [option, after @ ..] = rest {
-            rest = match (name_of(option).as_str(), after) {
+            rest = match (name_of(option).as_ref(), after) {
                 ("AUTH", [user, password, after @ ..]) => {
                     self.log_in(user, password)?;
                     after

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 
 use super::rules::Rule;
+use crate::api::has_id_characters;
 
 /// How many databases there are, from 0.
 pub(in crate::redis) const DATABASES: u32 = 16;
@@ -39,11 +40,8 @@ impl Key {
     /// Stands for it in memory.
     pub(super) fn digest(&self) -> [u8; 16] {
         *self.digest.get_or_init(|| {
-            let mut hasher = blake3::Hasher::new();
-            hasher.update(self.namespace.as_bytes()).update(&[0]).update(&self.name);
-            let mut digest = [0; 16];
-            hasher.finalize_xof().fill(&mut digest);
-            digest
+            let hash = blake3::hash(&[&self.database.to_be_bytes(), &self.name[..]].concat());
+            hash.as_bytes().first_chunk().copied().unwrap_or_default()
         })
     }
 
@@ -65,11 +63,8 @@ pub(super) fn namespace_of(first: &str, database: u32) -> String {
 }
 
 fn first_id(name: &[u8]) -> String {
-    let is_id = |text: &&str| {
-        ID_BYTES.contains(&text.len())
-            && text.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'~')
-            && !text.starts_with(MADE)
-    };
+    let is_id =
+        |text: &&str| ID_BYTES.contains(&text.len()) && has_id_characters(text) && !text.starts_with(MADE);
     std::str::from_utf8(name).ok().filter(is_id).map_or_else(|| made(&[name]), str::to_owned)
 }
 

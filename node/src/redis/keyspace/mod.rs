@@ -62,7 +62,8 @@ pub(super) struct Keyspace {
     rules: Arc<Rules>,
     recent: Arc<Recent>,
     events: Arc<Events>,
-    namespace: Arc<str>,
+    /// By database.
+    namespaces: Arc<[String]>,
 }
 
 /// A key that exists.
@@ -91,8 +92,8 @@ impl Keyspace {
         channels: Arc<Channels>,
     ) -> Self {
         let (rules, events) = (Rules::new(&config.prefixes).into(), Events::new(channels).into());
-        let namespace = config.namespace.as_str().into();
-        Self { calls, clock, rules, recent: Arc::default(), events, namespace }
+        let namespaces = (0..DATABASES).map(|it| key::namespace_of(&config.namespace, it)).collect();
+        Self { calls, clock, rules, recent: Arc::default(), events, namespaces }
     }
 
     /// The same keys for another client.
@@ -112,12 +113,12 @@ impl Keyspace {
 
     /// The key of this name in a database.
     pub(super) fn key(&self, database: u32, name: &Bytes) -> Key {
-        Key::new(&self.namespace, database, name, self.rules.of(name))
+        Key::new(self.namespace(0), database, name, self.rules.of(name))
     }
 
     /// The namespace of a database.
-    pub(super) fn namespace(&self, database: u32) -> String {
-        key::namespace_of(&self.namespace, database)
+    pub(super) fn namespace(&self, database: u32) -> &str {
+        self.namespaces.get(database as usize).map_or("", String::as_str)
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -230,7 +231,7 @@ impl Keyspace {
     pub(super) async fn flush(&self, databases: &[u32]) -> Answer<()> {
         let ended = databases.iter().map(|database| async {
             let namespace = self.namespace(*database);
-            kept(self.calls.end_namespace(&namespace).await)
+            kept(self.calls.end_namespace(namespace).await)
         });
         futures::future::try_join_all(ended).await?;
         Ok(())

@@ -5,7 +5,7 @@
 //! two requests are under way at the same time one may take the other's, which is newer: then less of what it wrote
 //! counts as a change of its own, never something that it has not written.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -15,6 +15,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::content::Content;
 use super::key::Key;
 use super::rules::Rule;
+use super::strings::may_be_json;
 
 /// No request is longer under way.
 const AGE_MAX: Duration = Duration::from_secs(60);
@@ -43,13 +44,17 @@ pub(super) enum Seen {
 impl Seen {
     pub(super) fn of(life: u32, content: &Content<'_>, rule: &Rule) -> Self {
         match content.value() {
-            Some(value) => Self::of_string(life, value, rule),
+            Some(value) => Self::of_string(life, &value, rule),
             None => Self::Value { life, hash: None, text: None },
         }
     }
 
-    pub(super) fn of_string(life: u32, value: Bytes, rule: &Rule) -> Self {
-        Self::Value { life, hash: Some(xxh3_128(&value)), text: rule.is_json.then_some(value) }
+    pub(super) fn of_string(life: u32, value: &Bytes, rule: &Rule) -> Self {
+        Self::Value {
+            life,
+            hash: Some(xxh3_128(value)),
+            text: (rule.is_json && may_be_json(value)).then(|| value.clone()),
+        }
     }
 
     /// The life that was read.
@@ -77,7 +82,7 @@ struct Reads {
 #[derive(Default)]
 struct Generation {
     /// By key, with their times, the newest last.
-    reads: HashMap<[u8; 16], Vec<(Duration, Seen)>>,
+    reads: HashMap<[u8; 16], VecDeque<(Duration, Seen)>>,
     began: Duration,
     bytes: usize,
 }
@@ -110,7 +115,7 @@ impl Recent {
     pub(super) fn noted(&self, digest: &[u8; 16], now: Duration) -> Option<Seen> {
         let reads = self.0.lock();
         let of_key = reads.younger.reads.get(digest).or_else(|| reads.older.reads.get(digest))?;
-        let (at, seen) = of_key.last()?;
+        let (at, seen) = of_key.back()?;
         (now.saturating_sub(*at) < AGE_MAX).then(|| seen.clone())
     }
 
@@ -142,16 +147,16 @@ impl Generation {
     fn add(&mut self, key: [u8; 16], seen: Seen, now: Duration) {
         self.bytes += seen.bytes();
         // Most keys are read once and then written.
-        let of_key = self.reads.entry(key).or_insert_with(|| Vec::with_capacity(1));
+        let of_key = self.reads.entry(key).or_insert_with(|| VecDeque::with_capacity(1));
         if of_key.len() == READS_MAX {
-            self.bytes -= of_key.remove(0).1.bytes();
+            self.bytes -= of_key.pop_front().map_or(0, |(_, oldest)| oldest.bytes());
         }
-        of_key.push((now, seen));
+        of_key.push_back((now, seen));
     }
 
     fn take(&mut self, key: &[u8; 16]) -> Option<(Duration, Seen)> {
         let of_key = self.reads.get_mut(key)?;
-        let newest = of_key.pop();
+        let newest = of_key.pop_back();
         if of_key.is_empty() {
             self.reads.remove(key);
         }

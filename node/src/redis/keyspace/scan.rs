@@ -22,7 +22,7 @@ impl Keyspace {
     ) -> Answer<(u64, Vec<Bytes>)> {
         let namespace = self.namespace(database);
         let after = (cursor > 0).then(|| last_of(cursor));
-        let Listed { found, last } = self.calls.list(&namespace, after, count, kept_name).await?;
+        let Listed { found, last } = self.calls.list(namespace, after, count, kept_name).await?;
         Ok((last.map_or(0, cursor_of), found.into_iter().flatten().collect()))
     }
 }

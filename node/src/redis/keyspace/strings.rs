@@ -15,7 +15,7 @@ impl Keyspace {
     pub(in crate::redis) fn string_now(&self, key: &Key) -> Option<Bytes> {
         let value = self.calls.show_now(&key.namespace, key.first_id(), content::string)??;
         if key.rule.is_session() {
-            let seen = Seen::of_string(0, value.clone(), &key.rule);
+            let seen = Seen::of_string(0, &value, &key.rule);
             self.recent.remember(key, seen, self.clock.monotonic());
         }
         Some(value)
@@ -43,7 +43,7 @@ impl Keyspace {
 }
 
 /// Whether a JSON text can begin as a string does. Any other string has no members, and tells of no login.
-fn may_be_json(value: &[u8]) -> bool {
+pub(super) fn may_be_json(value: &[u8]) -> bool {
     let first = value.iter().find(|byte| !b" \t\r\n".contains(byte));
     first.is_some_and(|first| matches!(first, b'{' | b'[' | b'"' | b'-' | b'0'..=b'9' | b't' | b'f' | b'n'))
 }

@@ -5,6 +5,9 @@ use bytes::{Buf, Bytes, BytesMut};
 /// A line that is longer is no command.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
+/// A count may lie, so no more room is made for parts that have not come yet.
+const PARTS_EXPECTED_MAX: usize = 16;
+
 /// What one command may have.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::redis) struct Limits {
@@ -54,19 +57,21 @@ impl Reader {
                 }
                 continue;
             }
-            let Some(line) = take_line(input)? else { return Ok(None) };
+            let Some((line, line_bytes)) = first_line(input)? else { return Ok(None) };
             if self.parts_left > 0 {
-                self.part_bytes = Some(self.part_length(&line, limits)?);
+                self.part_bytes = Some(self.part_length(line, limits)?);
             } else if line.first() == Some(&b'*') {
-                let count = number(&line).filter(|count| *count <= limits.parts_max as i64);
+                let count = number(line).filter(|count| *count <= limits.parts_max as i64);
                 let count = count.ok_or("Protocol error: invalid multibulk length")?;
                 // Redis takes an empty command for none.
                 self.parts_left = usize::try_from(count).unwrap_or(0);
+                self.parts.reserve(self.parts_left.min(PARTS_EXPECTED_MAX));
             } else {
-                let parts = typed(&line).ok_or("Protocol error: unbalanced quotes in request")?;
-                if !parts.is_empty() {
-                    return Ok(Some(parts));
-                }
+                self.parts = typed(line).ok_or("Protocol error: unbalanced quotes in request")?;
+            }
+            input.advance(line_bytes);
+            if self.parts_left == 0 && !self.parts.is_empty() {
+                return Ok(Some(std::mem::take(&mut self.parts)));
             }
         }
     }
@@ -86,18 +91,14 @@ impl Reader {
     }
 }
 
-/// A line without its end.
-fn take_line(input: &mut BytesMut) -> Result<Option<BytesMut>, String> {
+/// A line without its end, and its length with it.
+fn first_line(input: &[u8]) -> Result<Option<(&[u8], usize)>, String> {
     let Some(end) = input.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') else {
         let is_too_long = input.len() >= LINE_BYTES_MAX;
         return if is_too_long { Err("Protocol error: too big inline request".to_owned()) } else { Ok(None) };
     };
-    let mut line = input.split_to(end + 1);
-    line.truncate(end);
-    if line.last() == Some(&b'\r') {
-        line.truncate(end - 1);
-    }
-    Ok(Some(line))
+    let line = &input[..end];
+    Ok(Some((line.strip_suffix(b"\r").unwrap_or(line), end + 1)))
 }
 
 /// The number behind the first byte of a line.

@@ -59,7 +59,7 @@ impl Reply {
             // One line, whatever a script or a message has put there.
             Self::Word(Cow::Owned(text)) => put_line(out, b'+', text.replace(['\r', '\n'], " ").as_bytes()),
             Self::Error(message) => put_line(out, b'-', message.replace(['\r', '\n'], " ").as_bytes()),
-            Self::Integer(number) => put_line(out, b':', number.to_string().as_bytes()),
+            Self::Integer(number) => put_number(out, b':', *number),
             Self::Bulk(bytes) => put_bulk(out, b'$', bytes),
             Self::Nil if version == Version::Three => out.put_slice(b"_\r\n"),
             Self::Nil => out.put_slice(b"$-1\r\n"),
@@ -73,7 +73,7 @@ impl Reply {
             Self::Map(entries) => {
                 let (kind, items) =
                     if version == Version::Three { (b'%', entries.len()) } else { (b'*', 2 * entries.len()) };
-                put_line(out, kind, items.to_string().as_bytes());
+                put_number(out, kind, items);
                 for (name, value) in entries {
                     name.write(version, out);
                     value.write(version, out);
@@ -88,8 +88,12 @@ impl Reply {
 }
 
 fn put_items(out: &mut BytesMut, kind: u8, items: &[Reply], version: Version) {
-    put_line(out, kind, items.len().to_string().as_bytes());
+    put_number(out, kind, items.len());
     items.iter().for_each(|item| item.write(version, out));
+}
+
+fn put_number(out: &mut BytesMut, kind: u8, number: impl itoa::Integer) {
+    put_line(out, kind, itoa::Buffer::new().format(number).as_bytes());
 }
 
 fn put_line(out: &mut BytesMut, kind: u8, line: &[u8]) {
@@ -99,7 +103,7 @@ fn put_line(out: &mut BytesMut, kind: u8, line: &[u8]) {
 }
 
 fn put_bulk(out: &mut BytesMut, kind: u8, bytes: &[u8]) {
-    put_line(out, kind, bytes.len().to_string().as_bytes());
+    put_number(out, kind, bytes.len());
     out.put_slice(bytes);
     out.put_slice(b"\r\n");
 }
