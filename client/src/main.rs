@@ -9,6 +9,11 @@ use std::process::ExitCode;
 /// The name under which this binary is a node.
 const NODE_NAME: &str = "sojournd";
 
+/// As in `sojournd`.
+#[cfg(target_os = "linux")]
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 fn main() -> ExitCode {
     let name = std::env::args_os().next().unwrap_or_default();
     if Path::new(&name).file_name().is_some_and(|file| file == NODE_NAME) {

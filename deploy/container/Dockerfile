@@ -12,8 +12,6 @@ COPY --from=files --chown=65532:65532 /data /var/lib
 USER 65532:65532
 WORKDIR /var/lib/sojourn
 VOLUME /var/lib/sojourn
-# A sixth less memory: glibc keeps less that is free.
-ENV MALLOC_ARENA_MAX=2
 EXPOSE 7001 7081
 HEALTHCHECK --interval=10s --timeout=5s --start-period=2m \
   CMD ["/usr/bin/sojournd", "--config", "/etc/sojourn/sojournd.toml", "--health"]

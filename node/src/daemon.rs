@@ -16,7 +16,7 @@ use crate::recover::recover_majority;
 use crate::run::{Process, RunError, run_in};
 use crate::security::ClusterKey;
 use crate::store::{SealedStore, SledStore, Store, claim_format};
-use crate::telemetry::{Logs, cores, record_bytes};
+use crate::telemetry::{Logs, cores, record_bytes, record_bytes_within};
 use crate::tokens::Tokens;
 use crate::{check, disk_watch, probes, supervisor, token_endpoints};
 
@@ -87,9 +87,10 @@ fn start(arguments: &Arguments) -> Result<(), RunError> {
         println!("{} is valid", path.display());
         return Ok(());
     }
-    if config.engine.cache_bytes_max == 0 {
-        config.engine.cache_bytes_max = record_bytes();
-    }
+    config.engine.cache_bytes_max = match config.engine.cache_bytes_max {
+        0 => record_bytes(),
+        process_bytes => record_bytes_within(process_bytes),
+    };
     let env = Environment::real();
     let runtime = runtime()?;
     let logs = {

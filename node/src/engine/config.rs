@@ -21,7 +21,8 @@ pub struct EngineConfig {
     #[serde(skip)]
     pub global_limits: SessionLimits,
     /// Memory for cached records, in bytes. Records not yet checkpointed count but cannot be dropped. Default 0:
-    /// `sojournd` goes by the machine, the engine by itself takes 256 MiB.
+    /// `sojournd` goes by the machine, the engine by itself takes 256 MiB. In the file of `sojournd` it is the memory
+    /// of the whole process, of which records get a share.
     pub cache_bytes_max: usize,
     /// Records that wait for their checkpoint, in bytes; beyond, writes wait. Default 0: half of the cache, and at
     /// least 64 MiB.

@@ -18,6 +18,12 @@ pub fn record_bytes() -> usize {
     usize::try_from(share(system.total_memory().min(allowed))).unwrap_or(usize::MAX)
 }
 
+/// Memory for records in a process that is to take about `process_bytes`. The rest is for the log, the database, the
+/// outcomes that retries ask for, and the gaps between records, which grow with the records.
+pub(crate) fn record_bytes_within(process_bytes: usize) -> usize {
+    process_bytes - (process_bytes / 2).min((128 << 20) + process_bytes / 4)
+}
+
 fn share(memory_bytes: u64) -> u64 {
     (memory_bytes.saturating_sub(BESIDE_RECORDS_BYTES) / 2).max(RECORDS_BYTES_MIN)
 }
@@ -38,5 +44,10 @@ mod tests {
         assert_eq!(share(2 * GIB), 896 << 20);
         assert_eq!(share(0), 64 << 20);
         assert!(record_bytes() >= 64 << 20 && cores() > 0);
+    }
+
+    #[test]
+    fn a_setting_leaves_room_for_the_rest_of_the_process() {
+        assert_eq!([1, 256 << 20, 2 << 30].map(record_bytes_within), [1, 128 << 20, 1_408 << 20]);
     }
 }

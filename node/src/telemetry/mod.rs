@@ -19,3 +19,4 @@ pub use readiness::Readiness;
 pub use traces::{TraceParent, Traces};
 
 pub use crate::env::process_cpu_us;
+pub(crate) use machine::record_bytes_within;

@@ -104,6 +104,8 @@ pub(crate) struct BenchArgs {
 pub(crate) enum Part {
     /// Memory and disk of a session.
     Memory,
+    /// Memory of a node that has `--sessions` cached, 100 000 at least, beside that of Redis
+    Footprint,
     /// Unary reads and writes.
     Unary,
     /// Reads through the client library.

@@ -16,7 +16,9 @@ use std::path::Path;
 
 use self::against::Earlier;
 use self::bed::Bed;
-use self::parts::{beyond_memory, growth, guards, life, loads, memory, regions, replicas, turnover};
+use self::parts::{
+    beyond_memory, footprint, growth, guards, life, loads, memory, regions, replicas, turnover,
+};
 use self::progress::Progress;
 use self::report::Report;
 use self::sessions::Content;
@@ -68,6 +70,10 @@ async fn measure(data: Option<&Path>, args: &BenchArgs, output: &Output) -> Resu
         };
         report.part(&progress, "what happens between regions", measured).await;
         far_bed = Some(bed);
+    }
+    if args.wants(&[Part::Footprint]) {
+        let part = "memory of the process, and that of Redis";
+        report.part(&progress, part, async |report| footprint::run(args, report).await).await;
     }
     if args.wants(&[Part::Growth]) {
         let part = "calls in large sessions";

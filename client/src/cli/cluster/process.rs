@@ -53,8 +53,6 @@ impl NodeProcess {
             .arg0(NODE_NAME)
             .arg("--config")
             .arg(config)
-            // As the service of deploy/systemd has it.
-            .env("MALLOC_ARENA_MAX", "2")
             // Ends with this process, however that ends, and the node with it.
             .arg("--until-input-ends")
             .stdin(Stdio::piped())

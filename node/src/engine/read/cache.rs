@@ -24,7 +24,12 @@ impl Shared {
             self.with(cell, PartitionState::evict);
             cell = self.next_to_evict_from().unwrap_or(cell);
         }
-        self.checkpoint_wanted.notify_one();
+        // A little too much is left to the next calls. The database rewrites a page for one record as for many, so
+        // checkpoints that follow each other cost several times as much.
+        let bytes_max = self.config.cache_bytes_max();
+        if self.cache_bytes.load(Ordering::Relaxed).saturating_sub(bytes_max) > bytes_max / 32 {
+            self.checkpoint_wanted.notify_one();
+        }
     }
 
     /// Evicts records until the cache is small enough, or nothing is left that can be evicted.

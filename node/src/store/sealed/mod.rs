@@ -120,10 +120,8 @@ impl SealedStore {
         let opening_key = self.keys.get(start).ok_or_else(|| corrupt(tree, "its start is unknown"))?;
         let nonce = Nonce::assume_unique_for_key(nonce);
         let opened = opening_key.open_in_place(nonce, associated(tree, key), text);
-        let length = opened.map_err(|_| corrupt(tree, "its seal is broken"))?.len();
-        sealed.drain(..HEADER_BYTES);
-        sealed.truncate(length);
-        Ok(sealed)
+        // A copy of the exact size: records stay in memory for long.
+        Ok(opened.map_err(|_| corrupt(tree, "its seal is broken"))?.to_vec())
     }
 
     fn unseal_entry(&self, tree: Tree, (key, sealed): Entry) -> Result<Entry, StoreError> {

@@ -20,7 +20,7 @@ const SESSIONS: usize = 60_000;
 const CALLERS: u32 = 64;
 const CONTENT: Content = Content { fields: 8, value_bytes: 64 };
 /// Room for one session in five.
-const SMALL_CACHE_BYTES: u64 = 12 << 20;
+const SMALL_CACHE_BYTES: u64 = 24 << 20;
 const LOOK: Duration = Duration::from_millis(250);
 
 /// Makes and reads the same sessions with and without room for them.

@@ -13,9 +13,12 @@ use crate::cli::bench::bed::Bed;
 use crate::cli::bench::load::{Kind, Load, Operation, Target, Zipf};
 use crate::cli::bench::report::{LoadResult, Report};
 use crate::cli::bench::sessions::{self, Content, NAMESPACE, Users};
+use crate::cli::cluster::EngineSection;
 use crate::cli::error::CliError;
 
 const SESSIONS: usize = 2_000;
+/// All of the large sessions can wait for a checkpoint.
+const CACHE_BYTES: u64 = 512 << 20;
 const CALLERS: u32 = 64;
 /// Long enough that checkpoints come as often as they do under load.
 const WRITES_MIN: Duration = Duration::from_secs(40);
@@ -54,7 +57,8 @@ async fn measure(
     (fields, value_bytes): (u32, u32),
     report: &mut Report,
 ) -> Result<Costs, CliError> {
-    let bed = Bed::temporary(args, LOAD_REGIONS.map(String::from).to_vec()).await?;
+    let engine = EngineSection { cache_bytes_max: CACHE_BYTES, ..EngineSection::default() };
+    let bed = Bed::with_engine(args, LOAD_REGIONS.map(String::from).to_vec(), engine).await?;
     let client = bed.client(bed.region()).await?;
     let content = Content { fields, value_bytes };
     let sessions = sessions::create(&client, content, SESSIONS, CALLERS as usize, Users::Each).await?;

@@ -8,7 +8,6 @@ use sojourn_client::{Client, Durability};
 use tokio::time::Instant;
 
 use super::picture::{self, Phase, Sample};
-use super::redis::Redis;
 use crate::cli::args::{BenchArgs, Mix};
 use crate::cli::bench::LOAD_REGIONS;
 use crate::cli::bench::bed::Bed;
@@ -56,7 +55,6 @@ pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Repo
     let expire = Duration::from_secs(args.expire_after_s);
     let ids =
         watch.while_doing("made", sessions::create_until(&client, content, count, CALLERS, expire)).await??;
-    beside_redis(&bed, args, content, report).await?;
     let calls = Calls { sessions: ids, content, durability: Durability::Buffered };
     for (phase, mix) in [("read", Mix::READS), ("changed", Mix::WRITES)] {
         progress.step(format!("{count} sessions are {phase}"));
@@ -76,30 +74,12 @@ pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Repo
     report.figure(&figure, restarting.elapsed().as_secs_f64(), "s", "");
     progress.step("waiting until all have expired");
     watch.until_expired(count).await?;
-    watch.tell(count, report);
+    watch.tell(count, content, report);
     if let Some(path) = &args.picture {
         write(path, &picture::draw(&format!("{count} sessions, one node"), &watch.samples, &watch.phases))?;
         report.notes.push(format!("the picture is in {}", path.display()));
     }
     bed.stop().await
-}
-
-/// What a session takes of the process, beside what it takes of Redis. Both have nothing else to keep.
-async fn beside_redis(
-    bed: &Bed,
-    args: &BenchArgs,
-    content: Content,
-    report: &mut Report,
-) -> Result<(), CliError> {
-    let Some(redis) = Redis::start(bed.state()).await? else { return Ok(()) };
-    redis.fill(args.sessions, content).await?;
-    if let Some((own, redis)) = bed.process_bytes().await.zip(redis.process_bytes()) {
-        let a_session = |bytes: u64| bytes as f64 / f64::from(args.sessions);
-        report.figure("whole process, for each session", a_session(own), "bytes", "");
-        report.figure("  the same of Redis", a_session(redis), "bytes", "");
-        report.figure("  ratio", own as f64 / redis.max(1) as f64, "", "≤ 1");
-    }
-    Ok(())
 }
 
 impl Watch<'_> {
@@ -145,7 +125,7 @@ impl Watch<'_> {
         }
     }
 
-    fn tell(&self, count: usize, report: &mut Report) {
+    fn tell(&self, count: usize, content: Content, report: &mut Report) {
         const MIB: f64 = (1 << 20) as f64;
         let peak = |of: fn(&Sample) -> u64| self.samples.iter().map(of).max().unwrap_or_default() as f64;
         let (memory, disk) = (peak(|it| it.process_bytes), peak(|it| it.disk_bytes));
@@ -158,6 +138,8 @@ impl Watch<'_> {
         let cache = EngineSection::default().cache_bytes_max as f64;
         report.figure("  of the setting for its cache", memory / cache, "", "≤ 1.5");
         report.figure("disk at its peak", disk / MIB, "MiB", "");
+        let payload_bytes = count as f64 * f64::from(content.fields) * f64::from(content.value_bytes);
+        report.figure("  of the content of the sessions", disk / payload_bytes, "", "≤ 3");
         if let Some(last) = self.samples.last() {
             report.figure("memory once all are gone", last.process_bytes as f64 / MIB, "MiB", "");
             report.figure("disk once all are gone", last.disk_bytes as f64 / MIB, "MiB", "");

@@ -1,6 +1,7 @@
 //! What is measured, one file a subject.
 
 pub(crate) mod beyond_memory;
+pub(crate) mod footprint;
 pub(crate) mod growth;
 pub(crate) mod guards;
 pub(crate) mod life;

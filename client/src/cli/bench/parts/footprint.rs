@@ -1,0 +1,39 @@
+//! Memory of a node that has all its sessions cached, beside that of Redis with the same content.
+
+use super::CHECKPOINT;
+use super::redis::Redis;
+use crate::cli::args::BenchArgs;
+use crate::cli::bench::LOAD_REGIONS;
+use crate::cli::bench::bed::Bed;
+use crate::cli::bench::report::Report;
+use crate::cli::bench::sessions::{self, Content, Users};
+use crate::cli::cluster::EngineSection;
+use crate::cli::error::CliError;
+
+const SESSIONS_MIN: u32 = 100_000;
+/// No session is evicted.
+const CACHE_BYTES: u64 = 1 << 40;
+
+/// Measures the whole of both processes, which have nothing else to keep.
+pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
+    let engine = EngineSection { cache_bytes_max: CACHE_BYTES, ..EngineSection::default() };
+    let bed = Bed::with_engine(args, LOAD_REGIONS.map(String::from).to_vec(), engine).await?;
+    let (client, count) = (bed.client(bed.region()).await?, args.sessions.max(SESSIONS_MIN));
+    let content = Content { fields: args.fields, value_bytes: args.value_bytes };
+    sessions::create(&client, content, count as usize, args.callers as usize, Users::Each).await?;
+    let redis = Redis::start(bed.state()).await?;
+    if let Some(redis) = &redis {
+        redis.fill(count, content).await?;
+    }
+    // What the creation has left is written by then.
+    tokio::time::sleep(3 * CHECKPOINT).await;
+    let a_session = |bytes: u64| bytes as f64 / f64::from(count);
+    if let Some(own) = bed.process_bytes().await.map(a_session) {
+        report.figure(&format!("whole process, for each of {count} cached sessions"), own, "bytes", "");
+        if let Some(redis) = redis.and_then(|redis| redis.process_bytes()).map(a_session) {
+            report.figure("  the same of Redis", redis, "bytes", "");
+            report.figure("  ratio", own / redis, "", "≤ 1");
+        }
+    }
+    bed.stop().await
+}
