@@ -17,6 +17,12 @@ impl Handler {
         hop: Hop,
     ) -> Result<Reply, Failure> {
         check_namespace(&request.namespace)?;
+        if request.open_ended && hop == Hop::First {
+            return Err(Failure::field(
+                "open_ended",
+                "false: only keys of Redis clients have no absolute time-out",
+            ));
+        }
         let (coordinator, adopted) = (&self.coordinator, &request.adopted_session_id);
         let is_new_id = adopted.is_empty();
         let id = if is_new_id {
@@ -84,6 +90,7 @@ impl Handler {
             idle_timeout_ms: request.idle_timeout_ms,
             absolute_timeout_ms: request.absolute_timeout_ms,
             clamp_timeouts: request.clamp_timeouts,
+            open_ended: request.open_ended,
             changes: convert::changes(&request.changes.unwrap_or_default())?,
             is_new_id,
             options: convert::write_options(request.options)?,

@@ -4,6 +4,7 @@ use super::principals::{Login, check_device};
 use super::{Coordinator, Deadline, Target, Terms, WriteOptions, Written, check_principal};
 use crate::engine::{Changes, Command, Committed, Create, Expectation, Update};
 use crate::session::AuthBlock;
+use crate::session::retention::OPEN_ENDED_MS;
 use crate::status::Failure;
 
 /// Changes of a session's content.
@@ -26,6 +27,8 @@ pub struct CreateSession {
     pub absolute_timeout_ms: u64,
     /// Time-outs that the policy does not allow are cut to the nearest that it does.
     pub clamp_timeouts: bool,
+    /// It has no absolute time-out, unless the policy sets one.
+    pub open_ended: bool,
     /// What it holds at first.
     pub changes: SessionChanges,
     /// Its id was drawn at random for this request, so there can be no such session yet.
@@ -90,7 +93,7 @@ impl Coordinator {
         let CreateSession { namespace, changes: SessionChanges { changes, device }, .. } = request;
         let policy = self.records.policy(&namespace).await?;
         let options = request.options.with_levels_of(&policy);
-        let limits = policy.limits(&self.limits);
+        let mut limits = policy.limits(&self.limits);
         let mut create = Create {
             namespace: namespace.as_str().into(),
             idle_timeout_ms: or_default(request.idle_timeout_ms, limits.idle_timeout_ms_default),
@@ -100,6 +103,9 @@ impl Coordinator {
         if request.clamp_timeouts {
             create.idle_timeout_ms = limits.nearest_idle_timeout_ms(create.idle_timeout_ms);
             create.absolute_timeout_ms = limits.nearest_absolute_timeout_ms(create.absolute_timeout_ms);
+        }
+        if request.open_ended && policy.absolute_timeout_ms.is_none() && limits.allow_open_end() {
+            (create.absolute_timeout_ms, limits.absolute_timeout_ms_max) = (OPEN_ENDED_MS, OPEN_ENDED_MS);
         }
         let deadline_ms = self.engine.trusted_wall_ms()?.saturating_add(create.absolute_timeout_ms);
         let login = Login { namespace: &namespace, target, device: &device, deadline_ms };

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::principals::Facts;
 use super::write::token;
 use super::{Coordinator, LiveRecord, Target, Terms, WriteOptions, Written, checks};
-use crate::directory::Policy;
+use crate::directory::{Policy, period};
 use crate::engine::{Command, Durability};
 use crate::replication::Consistency;
 use crate::session::{IdVerdict, Liveness, SessionView};
@@ -71,6 +71,7 @@ impl Coordinator {
         let view = SessionView::open(state, &self.decode_limits).ok()?;
         if view.liveness(now_ms) != Liveness::Live
             || view.judge_id(&target.shown, now_ms) != IdVerdict::Current
+            || period::is_to_list_again(&view, now_ms)
         {
             return None;
         }

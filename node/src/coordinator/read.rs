@@ -140,7 +140,7 @@ impl Coordinator {
         }
         let Ok(Some(record)) = self.engine.read(target.key).await else { return failure };
         match SessionView::open(&record.state, &self.decode_limits) {
-            Ok(view) => failure.with(ID_TAKEN_UNTIL_MS, view.absolute_deadline_ms()),
+            Ok(view) => failure.with(ID_TAKEN_UNTIL_MS, view.head().retained_until_ms()),
             Err(_) => failure,
         }
     }

@@ -4,9 +4,13 @@
 //! session lives for a period at most, so what is said of it stands in the record
 //! of now or in the one before. A record ends a period after its own: then no
 //! session is left that it could be about, and it goes like any expired session.
+//!
+//! An open-ended session lives longer, but is used in each period, and is then listed again. Once its principal has ended
+//! it, it is used no more, so it has expired before that end is forgotten.
 
-use crate::session::Key;
 use crate::session::limits::TIMEOUT_MS_CEILING;
+use crate::session::retention::is_open_ended;
+use crate::session::{Key, SessionView};
 
 /// The length of a period, in milliseconds.
 pub const PERIOD_MS: u64 = TIMEOUT_MS_CEILING;
@@ -15,6 +19,12 @@ pub const PERIOD_MS: u64 = TIMEOUT_MS_CEILING;
 const AHEAD_MS: u64 = 60_000;
 
 const KIND: &str = "principal";
+
+/// Whether a session is open-ended and has not been used in the current period.
+pub(crate) fn is_to_list_again(view: &SessionView<'_>, now_ms: u64) -> bool {
+    view.last_seen_ms() / PERIOD_MS < now_ms / PERIOD_MS
+        && is_open_ended(view.created().wall_ms(), view.absolute_deadline_ms())
+}
 
 /// Where a principal's records are.
 #[derive(Clone, Copy)]

@@ -43,7 +43,7 @@ pub struct SessionLimits {
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
-const DAY_MS: u64 = 24 * HOUR_MS;
+pub(super) const DAY_MS: u64 = 24 * HOUR_MS;
 
 impl Default for SessionLimits {
     fn default() -> Self {

@@ -18,6 +18,7 @@ pub mod presence;
 pub mod register;
 pub mod rename;
 pub mod replays;
+pub(crate) mod retention;
 pub mod revocation;
 pub mod rotation;
 pub mod secret;

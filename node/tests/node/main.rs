@@ -25,6 +25,7 @@ mod known_flaws;
 mod metrics;
 mod redis;
 mod redis_frameworks;
+mod redis_lifetime;
 mod secrets;
 mod single_node;
 mod stop;

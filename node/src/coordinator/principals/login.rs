@@ -65,8 +65,30 @@ impl Coordinator {
         let (deadline_ms, region) = (login.deadline_ms, self.router.region().into());
         let entry = Entry { login_ms: now_ms, key, deadline_ms, region, device };
         let changes = principal.login(&entry, sessions_max, &over, now_ms);
-        let terms = Terms::default();
-        let listed = self.change_principal(login.namespace, &auth.principal, changes, terms, deadline).await;
+        self.list(login.namespace, &auth.principal, changes, deadline).await
+    }
+
+    /// Carries the line of a session over into its principal's record of the current period.
+    pub(super) async fn list_again(
+        &self,
+        namespace: &str,
+        name: &str,
+        key: &Key,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let principal = self.records.principal(namespace, name, self.engine.trusted_wall_ms()?).await?;
+        let Some(changes) = principal.list_again(key) else { return Ok(()) };
+        self.list(namespace, name, changes, deadline).await
+    }
+
+    async fn list(
+        &self,
+        namespace: &str,
+        principal: &str,
+        changes: Changes,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let listed = self.change_principal(namespace, principal, changes, Terms::default(), deadline).await;
         match listed.map(drop) {
             // Too many logins for the list: the session is none the less safe to end, by its epoch.
             Err(failure) if failure.reason() == Reason::LimitExceeded => {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::coordinator::{Coordinator, Deadline, LiveRecord, Target};
-use crate::directory::{Ended, Policy, Principal};
+use crate::directory::{Ended, Policy, Principal, period};
 use crate::session::{AuthBlock, AuthView, DecodeError, DecodeLimits, Liveness, SessionLimits, SessionView};
 use crate::status::{Failure, REVOKE_REASON, Reason, WITH_NAMESPACE};
 
@@ -195,10 +195,14 @@ impl Coordinator {
         self.check_id(view.ids(), target, now_ms).await?;
         let (created_ms, last_seen_ms) = (view.created().wall_ms(), view.last_seen_ms());
         standing.deadline_ms = view.absolute_deadline_ms();
+        let is_to_list_again = period::is_to_list_again(&view, now_ms);
         standing.auth = view.login()?;
         let auth = standing.auth.as_ref().map(AuthView::from);
         let facts = Facts { target, namespace, auth: auth.as_ref(), created_ms, last_seen_ms };
         self.stands_by(&facts, &policy, now_ms).await?;
+        if let Some(principal) = facts.principal().filter(|_| is_to_list_again) {
+            Box::pin(self.list_again(namespace, principal, &target.key, deadline)).await?;
+        }
         Ok(standing)
     }
 }

@@ -164,6 +164,11 @@ impl Principal {
         ])
     }
 
+    /// Lists a session once more, for the record of a later period; none if it was not listed.
+    pub(crate) fn list_again(&self, key: &Key) -> Option<Changes> {
+        Some(changed([(SESSIONS, vec![self.sessions.get(key)?.encode()], Vec::new())]))
+    }
+
     /// Forgets a session that has ended; none if it was not listed. As with a login,
     /// those that were one too many end for good.
     #[must_use]

@@ -7,10 +7,10 @@ use crate::engine::shared::Shared;
 use crate::session::Session;
 
 impl Shared {
-    /// True if a session is past its absolute deadline on all nodes, so that its record can be
+    /// True if a session is past its retention on all nodes, so that its record can be
     /// removed. Never true while no peer has confirmed this node's clock.
     pub(in crate::engine) fn is_removable(&self, session: &Session, now_ms: u64) -> bool {
-        self.is_past(session.birth.absolute_deadline_ms, now_ms) && self.removal_wall_ms().is_some()
+        self.is_past(session.retained_until_ms(), now_ms) && self.removal_wall_ms().is_some()
     }
 
     /// True if a deadline has passed by the clocks of all nodes: by more than they can differ.

@@ -18,7 +18,7 @@ enum Verdict {
     Keep,
     /// The session is past its idle deadline, unless another node knows of a later use.
     Idle,
-    /// The session is past its absolute deadline on every node.
+    /// The session is past its retention on every node.
     Remove,
 }
 
@@ -45,7 +45,7 @@ impl Shared {
             for (key, state) in &page {
                 let Ok(view) = SessionView::open(state, &self.decode) else { continue };
                 match self.judge(&view, now_ms) {
-                    Verdict::Remove => self.remove(cell, *key).await?,
+                    Verdict::Remove => self.remove(cell, *key, now_ms).await?,
                     Verdict::Idle => self.idle_keys.push(*key),
                     Verdict::Keep if view.has_ended() => {}
                     Verdict::Keep => {
@@ -69,7 +69,7 @@ impl Shared {
 
     fn judge(&self, view: &SessionView<'_>, now_ms: u64) -> Verdict {
         let is_revoked_and_swept = planted!(RevokedIsSweptAtOnce) && view.revocation().is_some();
-        if self.is_past(view.absolute_deadline_ms(), now_ms) || is_revoked_and_swept {
+        if self.is_past(view.head().retained_until_ms(), now_ms) || is_revoked_and_swept {
             Verdict::Remove
         } else if view.is_complete() && !view.has_ended() && self.is_past(view.expires_at_ms(), now_ms) {
             Verdict::Idle
@@ -88,15 +88,20 @@ impl Shared {
         view.revocation().is_none().then(|| view.expires_at_ms())
     }
 
-    /// Removes a record. It may have changed since the sweep looked at it, but absolute deadlines
-    /// never grow, so it is still past its own.
-    async fn remove(self: &Arc<Self>, cell: &Cell, key: Key) -> Result<(), EngineError> {
+    fn is_to_remove(&self, state: &Bytes, now_ms: u64) -> bool {
+        SessionView::open(state, &self.decode)
+            .is_ok_and(|view| matches!(self.judge(&view, now_ms), Verdict::Remove))
+    }
+
+    /// Removes a record, unless a later use of an open-ended session has arrived since the sweep looked at it.
+    async fn remove(self: &Arc<Self>, cell: &Cell, key: Key, now_ms: u64) -> Result<(), EngineError> {
         self.wait_for_room().await?;
         let mut loaded = None;
         loop {
             let remove = |partition: &mut PartitionState| match partition.look_up(&key, loaded.as_ref()) {
                 Lookup::Cold { evictions } => Some(evictions),
                 Lookup::Absent | Lookup::Quarantined => None,
+                Lookup::Held(held) if !self.is_to_remove(&held, now_ms) => None,
                 Lookup::Held(held) => {
                     partition.replace(key, Some(&held), None, false, Changed::More);
                     let expired_sessions = &self.counters.expired_sessions;

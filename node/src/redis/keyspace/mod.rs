@@ -80,7 +80,7 @@ pub(super) struct Held {
 enum Found {
     /// Its current life.
     Live(Held),
-    /// Nothing: this would be the next life. It must end with the first one, after which their number is forgotten.
+    /// Nothing: this would be the next life. It must end before those before it are forgotten, or nobody would find it.
     Free { life: u32, until_ms: Option<u64>, is_flushed: bool },
 }
 
@@ -170,7 +170,7 @@ impl Keyspace {
     async fn find(&self, key: &Key) -> Result<Found, Failure> {
         let first = match self.life(key, 0).await? {
             Life::Over(over) => over,
-            life => return Ok(life.into_found(0, None)),
+            life => return Ok(life.into_found(0)),
         };
         let is_last = key.rule.after_delete == AfterDelete::Never && !first.is_flushed;
         if is_last && !planted!(LateSaveBeginsAnew) {
@@ -182,18 +182,18 @@ impl Keyspace {
         let mut found = loop {
             match self.life(key, ahead).await? {
                 Life::Over(of_it) if ahead < LIVES_MAX => (last, over, ahead) = (of_it, ahead, 2 * ahead),
-                life => break life.into_found(ahead, Some(first)),
+                life => break life.into_found(ahead),
             }
         };
         while ahead - over > 1 {
             let middle = over + (ahead - over) / 2;
             match self.life(key, middle).await? {
                 Life::Over(of_it) => (last, over) = (of_it, middle),
-                life => (ahead, found) = (middle, life.into_found(middle, Some(first))),
+                life => (ahead, found) = (middle, life.into_found(middle)),
             }
         }
-        if let Found::Free { is_flushed, .. } = &mut found {
-            *is_flushed = last.is_flushed;
+        if let Found::Free { until_ms, is_flushed, .. } = &mut found {
+            (*until_ms, *is_flushed) = (Some(first.until_ms.min(last.until_ms)), last.is_flushed);
         }
         Ok(found)
     }
@@ -356,12 +356,10 @@ struct Over {
 }
 
 impl Life {
-    fn into_found(self, life: u32, first: Option<Over>) -> Found {
+    fn into_found(self, life: u32) -> Found {
         match self {
             Self::Live(held) => Found::Live(held),
-            Self::Over(_) | Self::Unknown => {
-                Found::Free { life, until_ms: first.map(|first| first.until_ms), is_flushed: false }
-            }
+            Self::Over(_) | Self::Unknown => Found::Free { life, until_ms: None, is_flushed: false },
         }
     }
 }

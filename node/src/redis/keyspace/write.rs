@@ -260,7 +260,7 @@ impl Keyspace {
     }
 }
 
-/// Makes the session of one life. Without an absolute time-out it has the longest one.
+/// Makes the session of one life. Without an absolute time-out it lives for as long as it is used.
 pub(super) fn create(
     key: &Key,
     life: u32,
@@ -275,6 +275,7 @@ pub(super) fn create(
         absolute_timeout_ms: absolute_timeout_ms.unwrap_or(LONGEST_MS),
         changes: Some(changes),
         clamp_timeouts: true,
+        open_ended: absolute_timeout_ms.is_none(),
         ..pb::CreateRequest::default()
     }
 }

@@ -1,0 +1,104 @@
+//! Keys of Redis clients over more than a year.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use sojourn_node::env::{Clock, Environment, SystemClock};
+use sojourn_proto::directory::v1 as directory;
+use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
+use sojourn_proto::session::v1 as pb;
+use tonic::Code;
+
+use crate::redis::{Redis, listening};
+use crate::support::nodes::{TestNode, World, assert_refused, free_address, until};
+
+const DAY_MS: u64 = 86_400_000;
+/// 31 days, as Flask has it.
+const TTL_S: u64 = 2_678_400;
+
+/// A clock that the test sets ahead.
+#[derive(Default)]
+struct Calendar {
+    real: SystemClock,
+    ahead_ms: AtomicU64,
+}
+
+impl Calendar {
+    fn pass_days(&self, days: u64) {
+        self.ahead_ms.fetch_add(days * DAY_MS, Ordering::SeqCst);
+    }
+}
+
+impl Clock for Calendar {
+    fn wall_ms(&self) -> u64 {
+        self.real.wall_ms() + self.ahead_ms.load(Ordering::SeqCst)
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.real.monotonic()
+    }
+}
+
+async fn start() -> (World, TestNode, Redis, Arc<Calendar>) {
+    let (world, address, calendar) =
+        (World::new(&[("eu", "eu-1")]), free_address(), Arc::new(Calendar::default()));
+    let env = Environment { clock: calendar.clone(), ..Environment::real() };
+    let node =
+        world.start_in(env, 0, &format!("[engine]\nsweep_interval_ms = 500\n{}", listening(&address))).await;
+    (world, node, Redis::connect(&address).await, calendar)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_in_use_lives_on_stays_listed_and_its_logout_is_final() {
+    const VALUE: &str = r#"{"passport":{"user":"ada"}}"#;
+    let (_world, node, mut redis, calendar) = start().await;
+    let mut users = DirectoryServiceClient::new(node.channel.clone());
+    let (save, touch) = (format!("SET sess:a '{VALUE}' EX {TTL_S}"), format!("EXPIRE sess:a {TTL_S}"));
+    assert_eq!(redis.ask(&save).await, "OK");
+    for month in 1..=14 {
+        calendar.pass_days(30);
+        redis.assert_all(&[("GET sess:a", VALUE), (&touch, "1")]).await;
+        let list = directory::ListSessionsRequest { namespace: "redis".into(), principal: "ada".into() };
+        assert_eq!(users.list_sessions(list).await.unwrap().into_inner().sessions.len(), 1, "month {month}");
+    }
+    let (namespace, principal) = ("redis".into(), "ada".into());
+    users
+        .end_all_sessions(directory::EndAllSessionsRequest { namespace, principal, ..Default::default() })
+        .await
+        .unwrap();
+    assert_eq!(redis.ask(&save).await, "OK");
+    for _ in 0..8 {
+        redis.assert_all(&[(&touch, "0"), ("GET sess:a", "nil")]).await;
+        calendar.pass_days(30);
+    }
+    until("all records are gone", async || node.status().await.unwrap().sessions == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_end_is_remembered_for_90_days() {
+    let (_world, node, mut redis, calendar) = start().await;
+    redis.assert_all(&[("SET sess:idle v EX 60", "OK"), ("SET sess:deleted v", "OK")]).await;
+    calendar.pass_days(80);
+    assert_eq!(redis.ask("DEL sess:deleted").await, "1");
+    calendar.pass_days(89);
+    until("the idle one is gone", async || node.status().await.unwrap().sessions == 1).await;
+    redis.assert_all(&[("SET sess:deleted late", "OK"), ("GET sess:deleted", "nil")]).await;
+    calendar.pass_days(2);
+    until("both are gone", async || node.status().await.unwrap().sessions == 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_policy_sets_an_absolute_end_and_grpc_clients_always_have_one() {
+    let (_world, node, mut redis, calendar) = start().await;
+    let policy = Some(directory::Policy { absolute_timeout_ms: Some(90 * DAY_MS), ..Default::default() });
+    let set = directory::SetPolicyRequest { namespace: "redis".into(), policy, ..Default::default() };
+    DirectoryServiceClient::new(node.channel.clone()).set_policy(set).await.unwrap();
+    for read in ["v", "nil"] {
+        assert_eq!(redis.ask("SET sess:a v").await, "OK");
+        calendar.pass_days(50);
+        assert_eq!(redis.ask("GET sess:a").await, read);
+    }
+    let create = pb::CreateRequest { namespace: "shop".into(), open_ended: true, ..Default::default() };
+    assert_refused(node.sessions().create(create).await, Code::InvalidArgument, "INVALID_FIELD");
+}
