@@ -40,7 +40,7 @@ pub struct PrefixConfig {
     pub after_delete: Option<AfterDelete>,
     /// Values are JSON objects: of each, requests and regions change the members one by one.
     pub json: Option<bool>,
-    /// The field with the user's name, and after dots the way to it in a JSON value; empty: none has it.
+    /// The field with the user's name, and after dots the way to it in JSON or in objects of Java; empty: none has it.
     pub principal: Option<String>,
     /// `SCAN` and `KEYS` give the keys back. For that each session keeps the name of its key, which holds its id.
     /// Default: no.

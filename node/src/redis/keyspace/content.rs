@@ -23,7 +23,7 @@ use crate::redis::error::{Answer, WRONG_TYPE, error};
 use crate::session::view::Entry;
 use crate::session::{DecodeError, Value, ValueKind};
 
-const VALUE: &str = "redis.value";
+pub(super) const VALUE: &str = "redis.value";
 const MEMBERS: &str = "redis.members";
 const SET: &str = "redis.set";
 const KEY: &str = "redis.key";
@@ -332,33 +332,13 @@ fn text_or_data(value: &Bytes) -> pb::Value {
     pb::Value { kind: Some(text.map_or_else(|_| Kind::Data(value.clone()), Kind::Text)) }
 }
 
-/// Who is logged in after these changes, if they tell it: nobody is an empty name. `path` says where it stands.
-pub(super) fn principal(path: &[String], changes: &pb::Changes) -> Option<String> {
-    let (first, rest) = path.split_first()?;
-    let (value, rest) = match (changes.set_attributes.get(VALUE), changes.set_attributes.get(first)) {
-        (Some(whole), _) => (whole, path),
-        (None, Some(member)) => (member, rest),
-        (None, None) => return changes.remove_attributes.contains(first).then(String::new),
-    };
-    let bytes = bytes_of(value);
-    if rest.is_empty() && !matches!(value.kind, Some(Kind::Json(_))) {
-        return String::from_utf8(bytes.into()).ok();
-    }
-    let document: serde_json::Value = serde_json::from_slice(&bytes).ok()?;
-    let found = rest.iter().try_fold(&document, |value, name| value.get(name));
-    Some(match found {
-        Some(serde_json::Value::String(name)) => name.clone(),
-        Some(serde_json::Value::Number(number)) => number.to_string(),
-        _ => String::new(),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
     use crate::config::AfterDelete;
+    use crate::redis::keyspace::principal::principal;
 
     type Document = Vec<(String, u8)>;
 

@@ -10,6 +10,7 @@ mod content;
 mod document;
 mod events;
 mod key;
+mod principal;
 mod recent;
 mod renew;
 mod rules;

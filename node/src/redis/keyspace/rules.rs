@@ -23,11 +23,11 @@ const KNOWN: [(&str, AfterDelete); 10] = [
     // under way: connect-redis, Flask-Session, Django, scs, Spring Session.
     (EXPRESS, AfterDelete::Never),
     ("session:", AfterDelete::Never),
-    (":1:django.contrib.sessions.", AfterDelete::Never),
+    (DJANGO, AfterDelete::Never),
     ("scs:session:", AfterDelete::Never),
     // Not sessions: Spring's indexed repository writes them again.
     ("spring:session:sessions:expires:", AfterDelete::Always),
-    ("spring:session:sessions:", AfterDelete::Never),
+    (SPRING, AfterDelete::Never),
     // These go on with the id of the browser's cookie: PHP, Symfony, starsessions, gorilla and gin.
     ("PHPREDIS_SESSION:", AfterDelete::IfSeenAbsent),
     ("sf_s", AfterDelete::IfSeenAbsent),
@@ -35,6 +35,8 @@ const KNOWN: [(&str, AfterDelete); 10] = [
     ("session_", AfterDelete::IfSeenAbsent),
 ];
 const EXPRESS: &str = "sess:";
+const DJANGO: &str = ":1:django.contrib.sessions.";
+const SPRING: &str = "spring:session:sessions:";
 
 /// How keys begin, and what holds for them.
 pub(super) struct Rules(Vec<(String, Rule)>);
@@ -64,19 +66,31 @@ impl Rules {
 
 fn known() -> Vec<(String, Rule)> {
     let rule = |(prefix, after_delete): (&str, AfterDelete)| {
-        let is_express = prefix == EXPRESS;
-        // Passport keeps the user that it has logged in there.
-        let principal: &[&str] = if is_express { &["passport", "user"] } else { &[] };
-        let principal = principal.iter().map(|part| (*part).to_owned()).collect();
-        (prefix.to_owned(), Rule { after_delete, is_json: is_express, principal, is_listed: false })
+        let (is_json, principal) = (prefix == EXPRESS, principal_path(prefix));
+        (prefix.to_owned(), Rule { after_delete, is_json, principal, is_listed: false })
     };
     KNOWN.into_iter().map(rule).collect()
+}
+
+/// Where Passport, Django and Spring Security keep the user whom they have logged in.
+fn principal_path(prefix: &str) -> Arc<[String]> {
+    let path: &[&str] = match prefix {
+        EXPRESS => &["passport", "user"],
+        DJANGO => &["_auth_user_id"],
+        SPRING => &["sessionAttr:SPRING_SECURITY_CONTEXT", "authentication", "principal"],
+        _ => &[],
+    };
+    path.iter().map(|part| (*part).to_owned()).collect()
 }
 
 /// The first rule that fits.
 fn find(rules: &[(String, Rule)], name: &[u8]) -> Rule {
     let rule = rules.iter().find(|(prefix, _)| name.starts_with(prefix.as_bytes()));
-    let by_end = || Rule { after_delete: known_by_end(name).unwrap_or_default(), ..Rule::default() };
+    let by_end = || Rule {
+        after_delete: known_by_end(name).unwrap_or_default(),
+        principal: if ends_in_uuid(name, b":sessions:") { principal_path(SPRING) } else { Arc::default() },
+        ..Rule::default()
+    };
     rule.map_or_else(by_end, |(_, rule)| rule.clone())
 }
 
@@ -91,10 +105,7 @@ fn known_by_end(name: &[u8]) -> Option<AfterDelete> {
     }
     // Spring Session with a namespace of the application's: `shop:sessions:`, and a UUID for each session. Tickets of logins
     // to ASP.NET Core, as most applications name them: `AuthSessionStore-`, and a UUID for each login.
-    if let Some((prefix, id)) = name.split_last_chunk::<36>()
-        && (prefix.ends_with(b":sessions:") || prefix.ends_with(b"AuthSessionStore-"))
-        && is_uuid(id)
-    {
+    if ends_in_uuid(name, b":sessions:") || ends_in_uuid(name, b"AuthSessionStore-") {
         return Some(AfterDelete::Never);
     }
     // Laravel: `shop_database_shop_cache:` and 40 letters and digits; the id in the browser's cookie goes on. What it
@@ -106,6 +117,10 @@ fn known_by_end(name: &[u8]) -> Option<AfterDelete> {
         && id.iter().all(u8::is_ascii_alphanumeric)
         && !is_hash;
     is_session.then_some(AfterDelete::IfSeenAbsent)
+}
+
+fn ends_in_uuid(name: &[u8], before: &[u8]) -> bool {
+    name.split_last_chunk().is_some_and(|(prefix, id)| prefix.ends_with(before) && is_uuid(id))
 }
 
 fn is_uuid(text: &[u8; 36]) -> bool {

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::content::{self, Edit};
+use super::principal::is_serialized;
 use super::recent::Seen;
 use super::write::{Condition, Write};
 use super::{Key, Keyspace};
@@ -25,7 +26,8 @@ impl Keyspace {
     pub(super) fn replace_string_now(&self, write: &Write<'_>, seen: Option<&Seen>) -> bool {
         let Edit::Value(value) = &write.edit else { return false };
         let rule = &write.key.rule;
-        let is_plain = !rule.is_json && rule.principal.is_empty() || !may_be_json(value);
+        let is_plain =
+            !rule.is_json && rule.principal.is_empty() || !may_be_json(value) && !is_serialized(value);
         if !is_plain || write.returns_old || write.condition == Condition::IfAbsent {
             return false;
         }
@@ -42,7 +44,7 @@ impl Keyspace {
     }
 }
 
-/// Whether a JSON text can begin as a string does. Any other string has no members, and tells of no login.
+/// Whether a JSON text can begin as a string does. Any other string has no members.
 pub(super) fn may_be_json(value: &[u8]) -> bool {
     let first = value.iter().find(|byte| !b" \t\r\n".contains(byte));
     first.is_some_and(|first| matches!(first, b'{' | b'[' | b'"' | b'-' | b'0'..=b'9' | b't' | b'f' | b'n'))

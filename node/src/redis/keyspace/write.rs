@@ -6,6 +6,7 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use super::aspnet::AspNetSession;
 use super::content::{self, Edit};
 use super::key::Key;
+use super::principal::principal;
 use super::recent::Seen;
 use super::{Found, Held, Keyspace, LIVES_MAX, is_over, kept};
 use crate::config::AfterDelete;
@@ -249,7 +250,7 @@ impl Keyspace {
 
     /// The login among some changes, if they bring another user than there was.
     fn login(&self, key: &Key, changes: &pb::Changes, before: &str) -> Option<pb::AuthBlock> {
-        let principal = content::principal(&key.rule.principal, changes)?;
+        let principal = principal(&key.rule.principal, changes)?;
         let is_name = principal.is_empty() || check_principal(&principal).is_ok();
         (is_name && principal != before).then(|| pb::AuthBlock {
             level: u32::from(!principal.is_empty()),
