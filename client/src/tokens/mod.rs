@@ -1,12 +1,18 @@
 //! Access tokens: asking for them, and checking them without asking anybody.
 
+mod ends;
 mod proof;
 #[cfg(test)]
 mod sender;
 mod verifier;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::digest::{SHA256, digest};
 use sojourn_proto::token::v1::token_service_client::TokenServiceClient;
-use sojourn_proto::token::v1::{GetKeysRequest, MintRequest, MintResponse, RefreshRequest};
+use sojourn_proto::token::v1::{
+    GetKeysRequest, GetKeysResponse, IntrospectRequest, MintRequest, MintResponse, RefreshRequest,
+};
 use tonic::transport::Channel;
 
 pub use proof::KeyProof;
@@ -50,7 +56,7 @@ impl Client {
         id: &SessionId,
         audience: &str,
     ) -> Result<AccessToken, Error> {
-        self.mint(namespace, id, audience, String::new()).await
+        self.mint(namespace, id, audience, MintRequest::default()).await
     }
 
     /// The same, bound to the key of whoever sent a request: nobody else can use the token. The request asks this
@@ -69,7 +75,28 @@ impl Client {
         let proven = proven.ok_or_else(|| {
             Error::InvalidArgument(Details::message("the proof is not good for this request"))
         })?;
-        self.mint(namespace, id, audience, proven.thumbprint).await
+        self.mint(
+            namespace,
+            id,
+            audience,
+            MintRequest { key_thumbprint: proven.thumbprint, ..MintRequest::default() },
+        )
+        .await
+    }
+
+    /// The same, bound to the certificate (DER) that the sender of a request has shown in its TLS handshake.
+    ///
+    /// # Errors
+    /// As [`Client::access_token`].
+    pub async fn certificate_bound_access_token(
+        &self,
+        namespace: &str,
+        id: &SessionId,
+        audience: &str,
+        certificate: &[u8],
+    ) -> Result<AccessToken, Error> {
+        let binding = MintRequest { certificate_thumbprint: sha256(certificate), ..MintRequest::default() };
+        self.mint(namespace, id, audience, binding).await
     }
 
     async fn mint(
@@ -77,14 +104,13 @@ impl Client {
         namespace: &str,
         id: &SessionId,
         audience: &str,
-        key_thumbprint: String,
+        binding: MintRequest,
     ) -> Result<AccessToken, Error> {
         let request = MintRequest {
             namespace: namespace.to_owned(),
             session_id: id.reveal().to_owned(),
             audience: audience.to_owned(),
-            key_thumbprint,
-            ..MintRequest::default()
+            ..binding
         };
         let call = |mut node: Tokens, request| async move { node.mint(request).await };
         self.ask_each_of(self.tokens_anywhere(), request, self.prepare_read(None, None), call)
@@ -123,9 +149,25 @@ impl Client {
     /// # Errors
     /// No node answered in time.
     pub async fn token_keys(&self) -> Result<String, Error> {
-        let call = |mut node: Tokens, request| async move { node.get_keys(request).await };
-        let settings = self.prepare_read(None, None);
-        let keys = self.ask_each_of(self.tokens_anywhere(), GetKeysRequest {}, settings, call).await?;
-        Ok(keys.jwks)
+        Ok(self.get_keys().await?.jwks)
     }
+
+    async fn get_keys(&self) -> Result<GetKeysResponse, Error> {
+        let call = |mut node: Tokens, request| async move { node.get_keys(request).await };
+        self.ask_each_of(self.tokens_anywhere(), GetKeysRequest {}, self.prepare_read(None, None), call).await
+    }
+
+    async fn is_token_active(&self, namespace: &str, token: &str) -> Result<bool, Error> {
+        let request = IntrospectRequest { namespace: namespace.to_owned(), access_token: token.to_owned() };
+        let call = |mut node: Tokens, request| async move { node.introspect(request).await };
+        Ok(self
+            .ask_each_of(self.tokens_anywhere(), request, self.prepare_read(None, None), call)
+            .await?
+            .active)
+    }
+}
+
+/// In base64url, as tokens and proofs have their hashes.
+fn sha256(bytes: &[u8]) -> String {
+    URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes))
 }

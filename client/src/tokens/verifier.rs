@@ -10,18 +10,18 @@ use parking_lot::{Mutex, RwLock};
 use serde::Deserialize;
 use tokio::sync::oneshot;
 
+use super::ends::Ends;
 use super::proof::{KeyProof, Seen};
+use super::sha256;
 use crate::client::Client;
 use crate::error::Error;
 use crate::runtime;
-use crate::watch::{Watch, WatchEvent, WatchKind};
+use crate::watch::Watch;
 
-/// Keys are asked for again after so long: the next one is told 30 days ahead.
-const KEYS_AGE_MAX: Duration = Duration::from_secs(24 * 3_600);
+/// Keys are asked for again after so long: an operator who replaces a stolen key tells the next one minutes ahead.
+const KEYS_AGE_MAX: Duration = Duration::from_secs(10);
 /// Before the change feed or the keys are asked for again.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How long an end is kept in mind, in milliseconds: no token lives longer than an hour.
-const ENDS_AGE_MS_MAX: u64 = 2 * 3_600_000;
 
 /// What a token says. Times are in seconds since the Unix epoch.
 #[derive(Clone, Debug, Deserialize, PartialEq, Eq)]
@@ -45,7 +45,7 @@ pub struct Claims {
     #[serde(default)]
     pub roles: Vec<String>,
     /// The thumbprint of the key that the sender must prove to have, as `jkt`:
-    /// [`TokenVerifier::verify_with_proof`] checks the proof.
+    /// [`TokenVerifier::verify_with_proof`] checks the proof. That of its certificate as `x5t#S256`.
     #[serde(default)]
     pub cnf: HashMap<String, String>,
 }
@@ -66,6 +66,9 @@ pub enum TokenRefused {
     /// Its sender has not proved to have the key that it is bound to, or has shown the proof before.
     #[error("the sender of the token has not proved to have its key")]
     Unproven,
+    /// It is older than what the verifier knows of logouts: [`TokenVerifier::confirm`] asks a node.
+    #[error("the token is older than the verifier's knowledge of logouts")]
+    Unconfirmed,
 }
 
 /// Checks the tokens of one namespace for one service, without asking a node. It follows the change feed, so that a
@@ -76,6 +79,7 @@ pub enum TokenRefused {
 /// # async fn serve(client: Client, header: &str) -> Result<(), Error> {
 /// let verifier = client.token_verifier("shop", "orders").await?;
 /// let token = header.strip_prefix("Bearer ").unwrap_or_default();
+/// verifier.confirm(token).await?;
 /// match verifier.verify(token) {
 ///     Ok(claims) => println!("{} orders", claims.sub),
 ///     Err(refused) => println!("401: {refused}"),
@@ -101,30 +105,25 @@ struct Shared {
 /// By their names, with the one algorithm that each is for.
 type Keys = HashMap<String, (Algorithm, DecodingKey)>;
 
-/// What has ended lately, with the time of the end in milliseconds since the Unix epoch.
-#[derive(Default)]
-struct Ends {
-    sessions: HashMap<String, u64>,
-    /// Logouts everywhere, each with the session that goes on.
-    principals: HashMap<String, (u64, Option<String>)>,
-    /// Also if some ends were not told: tokens from before are refused then.
-    everybody_at_ms: Option<u64>,
-}
-
 impl Client {
-    /// Checks tokens of a namespace that are for `audience`.
+    /// Checks tokens of a namespace that are for `audience`. Takes up to a second.
     ///
     /// # Errors
     /// No node answered in time; or this client has no grant to follow the namespace.
     pub async fn token_verifier(&self, namespace: &str, audience: &str) -> Result<TokenVerifier, Error> {
-        let watch = self.watch(namespace).await?;
+        let watch = self.watch(namespace).revocations_only().await?;
+        let told = self.get_keys().await?;
+        let began_ms =
+            if told.answered_at_ms > 0 { told.answered_at_ms } else { self.nodes_clock().now_ms() };
+        // Tokens tell their time in seconds. Those that are made from the next one on need no confirmation.
+        tokio::time::sleep(Duration::from_millis(1_000 - began_ms % 1_000)).await;
         let shared = Arc::new(Shared {
             client: self.clone(),
             namespace: namespace.to_owned(),
             audience: audience.to_owned(),
             issuer: format!("sojourn://{}", self.cluster_id()),
-            keys: RwLock::new(keys(&self.token_keys().await?)?),
-            ends: RwLock::default(),
+            keys: RwLock::new(keys(&told.jwks)?),
+            ends: RwLock::new(Ends::since(began_ms)),
             proofs: Mutex::default(),
         });
         let (alive, ended) = oneshot::channel();
@@ -133,7 +132,7 @@ impl Client {
             tokio::select! {
                 _ = ended => {}
                 () = following.follow(watch) => {}
-                () = following.renew_keys() => {}
+                () = following.keep_up() => {}
             }
         });
         Ok(TokenVerifier { shared, _alive: alive })
@@ -157,8 +156,48 @@ impl TokenVerifier {
     /// What a token says, if it is good.
     ///
     /// # Errors
-    /// It is not.
+    /// It is not, or it is bound to its sender.
     pub fn verify(&self, token: &str) -> Result<Claims, TokenRefused> {
+        Some(self.of_live_session(token)?)
+            .filter(|claims| claims.cnf.is_empty())
+            .ok_or(TokenRefused::Unproven)
+    }
+
+    /// As [`Self::verify`], for a token that is bound to the certificate (DER) that its sender has shown in the TLS
+    /// handshake.
+    ///
+    /// # Errors
+    /// The token is not good, or not bound to this certificate.
+    pub fn verify_with_certificate(&self, token: &str, certificate: &[u8]) -> Result<Claims, TokenRefused> {
+        let is_bound_to_it = |claims: &Claims| claims.cnf.get("x5t#S256") == Some(&sha256(certificate));
+        Some(self.of_live_session(token)?).filter(is_bound_to_it).ok_or(TokenRefused::Unproven)
+    }
+
+    /// Asks a node about a token that would be refused as [`TokenRefused::Unconfirmed`], so that it is good from then on if
+    /// its session is live. For any other token nobody is asked.
+    ///
+    /// # Errors
+    /// No node answered in time; or this client has no grant to read the namespace.
+    pub async fn confirm(&self, token: &str) -> Result<(), Error> {
+        let Shared { client, namespace, ends, .. } = &*self.shared;
+        let told_since_ms = ends.read().told_since_ms;
+        let is_unconfirmed = |claims: &Claims| ends.read().judge(claims) == Err(TokenRefused::Unconfirmed);
+        if let Some(claims) = self.signed(token).ok().filter(is_unconfirmed)
+            && client.is_token_active(namespace, token).await?
+        {
+            ends.write().confirm(claims.sid, told_since_ms);
+        }
+        Ok(())
+    }
+
+    fn of_live_session(&self, token: &str) -> Result<Claims, TokenRefused> {
+        let claims = self.signed(token)?;
+        self.shared.ends.read().judge(&claims)?;
+        Ok(claims)
+    }
+
+    /// What a token says, if the cluster has signed it for this service and its time is not over.
+    fn signed(&self, token: &str) -> Result<Claims, TokenRefused> {
         let shared = &self.shared;
         let header = jsonwebtoken::decode_header(token).map_err(|_| TokenRefused::Invalid)?;
         let key = header.kid.and_then(|kid| shared.keys.read().get(&kid).cloned());
@@ -178,7 +217,7 @@ impl TokenVerifier {
         if claims.exp.saturating_mul(1_000) <= shared.client.nodes_clock().now_ms() {
             return Err(TokenRefused::Expired);
         }
-        if shared.ends.read().has_ended(&claims) { Err(TokenRefused::Ended) } else { Ok(claims) }
+        Ok(claims)
     }
 
     /// As [`Self::verify`], for a token that is bound to the key of its sender, who sends a proof with each request. A
@@ -187,7 +226,7 @@ impl TokenVerifier {
     /// # Errors
     /// The token is not good, not bound to a key, or the proof is not good for this request.
     pub fn verify_with_proof(&self, token: &str, proof: &KeyProof<'_>) -> Result<Claims, TokenRefused> {
-        let claims = self.verify(token)?;
+        let claims = self.of_live_session(token)?;
         let now_s = self.shared.client.nodes_clock().now_ms() / 1_000;
         let proven = proof.check(Some(token), now_s).ok_or(TokenRefused::Unproven)?;
         let is_bound_to_it = claims.cnf.get("jkt") == Some(&proven.thumbprint);
@@ -209,7 +248,8 @@ impl Shared {
             }
             let cursor = watch.cursor();
             watch = loop {
-                match self.client.watch(&self.namespace).from_cursor(cursor.clone()).await {
+                match self.client.watch(&self.namespace).revocations_only().from_cursor(cursor.clone()).await
+                {
                     Ok(watch) => break watch,
                     Err(error) => tracing::debug!(%error, "the change feed cannot be followed"),
                 }
@@ -218,9 +258,10 @@ impl Shared {
         }
     }
 
-    async fn renew_keys(&self) {
+    async fn keep_up(&self) {
         loop {
             tokio::time::sleep(KEYS_AGE_MAX).await;
+            self.ends.write().forget_old(self.client.nodes_clock().now_ms());
             match self.client.token_keys().await.and_then(|set| keys(&set)) {
                 Ok(keys) => *self.keys.write() = keys,
                 Err(error) => {
@@ -228,83 +269,5 @@ impl Shared {
                 }
             }
         }
-    }
-}
-
-/// The session's key, as tokens have it.
-fn sid(key: [u8; 16]) -> String {
-    format!("{:032x}", u128::from_be_bytes(key))
-}
-
-impl Ends {
-    fn heed(&mut self, event: &WatchEvent, now_ms: u64) {
-        let at_ms = event.at_ms.unwrap_or(now_ms);
-        match (&event.kind, &event.principal) {
-            (WatchKind::Revoked { .. }, _) => {
-                self.sessions.insert(sid(event.key), at_ms);
-            }
-            (WatchKind::LoggedOut { kept }, Some(principal)) => {
-                self.principals.insert(principal.clone(), (at_ms, kept.map(sid)));
-            }
-            (WatchKind::LoggedOut { .. }, None) => self.everybody_at_ms = Some(at_ms),
-            (WatchKind::Missed { .. }, _) => self.everybody_at_ms = Some(now_ms),
-            _ => return,
-        }
-        let is_new = |at_ms: u64| at_ms.saturating_add(ENDS_AGE_MS_MAX) > now_ms;
-        self.sessions.retain(|_, at_ms| is_new(*at_ms));
-        self.principals.retain(|_, (at_ms, _)| is_new(*at_ms));
-    }
-
-    /// A region that had not heard of a logout may have made a token after it: so the time of the login counts, too. A
-    /// login in the second of a logout is taken for one before it.
-    fn has_ended(&self, claims: &Claims) -> bool {
-        let is_before = |at_ms: u64| {
-            let is_login_known = claims.auth_time > 0;
-            let began = if is_login_known { claims.auth_time.min(claims.iat) } else { claims.iat };
-            began.saturating_mul(1_000) <= at_ms
-        };
-        let logged_out = self.principals.get(&claims.sub);
-        self.sessions.contains_key(&claims.sid)
-            || logged_out.is_some_and(|(at_ms, kept)| kept.as_ref() != Some(&claims.sid) && is_before(*at_ms))
-            || self.everybody_at_ms.is_some_and(is_before)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn claims(sub: &str, session: u8, iat: u64, auth_time: u64) -> Claims {
-        Claims {
-            sub: sub.into(),
-            exp: 0,
-            iat,
-            sid: sid([session; 16]),
-            namespace: "shop".into(),
-            acr: "1".into(),
-            auth_time,
-            roles: Vec::new(),
-            cnf: HashMap::new(),
-        }
-    }
-
-    #[test]
-    fn a_logout_ends_the_tokens_of_before_but_for_the_session_that_goes_on() {
-        let mut ends = Ends::default();
-        assert!(!ends.has_ended(&claims("ada", 1, 100, 0)));
-        ends.sessions.insert(sid([9; 16]), 50_000);
-        ends.principals.insert("ada".into(), (100_000, Some(sid([2; 16]))));
-        for (claims, expected) in [
-            (claims("ada", 1, 100, 0), true),
-            (claims("ada", 1, 101, 0), false),
-            (claims("ada", 1, 101, 99), true),
-            (claims("ada", 2, 100, 99), false),
-            (claims("bob", 1, 100, 99), false),
-            (claims("bob", 9, 900, 900), true),
-        ] {
-            assert_eq!(ends.has_ended(&claims), expected, "{claims:?}");
-        }
-        ends.everybody_at_ms = Some(200_000);
-        assert!(ends.has_ended(&claims("bob", 1, 200, 0)) && !ends.has_ended(&claims("bob", 1, 201, 201)));
     }
 }

@@ -56,6 +56,12 @@ impl<'c> WatchCall<'c> {
         self
     }
 
+    /// Only revocations, logouts everywhere, and that some were missed. Nodes of an earlier release tell all events.
+    pub fn revocations_only(mut self) -> Self {
+        self.request.revocations_only = true;
+        self
+    }
+
     /// Goes on where an earlier feed stood. Default: from now on.
     pub fn from_cursor(mut self, cursor: WatchCursor) -> Self {
         self.cursor = cursor;

@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
-use sojourn_client::{Auth, Changes, Error, KeyProof, TokenRefused};
+use sojourn_client::{Auth, Changes, Error, KeyProof, TokenRefused, WatchKind};
 use sojourn_proto::token::v1::IntrospectRequest;
 use sojourn_proto::token::v1::token_service_client::TokenServiceClient;
 
@@ -68,6 +68,7 @@ async fn a_refresh_token_that_is_used_twice_ends_its_session_everywhere() {
     let (_, second) = eu.refresh("shop", &first.id, "orders").await.unwrap();
     let (token, third) = eu.refresh("shop", &second, "orders").await.unwrap();
     let verifier = us.token_verifier("shop", "orders").await.unwrap();
+    verifier.confirm(&token.token).await.unwrap();
     assert!(verifier.verify(&token.token).is_ok() && eu.get("shop", &third).await.is_ok());
     eventually("us knows the newest id", || async { us.get("shop", &third).await.is_ok() }).await;
 
@@ -118,6 +119,7 @@ async fn a_bound_token_is_good_with_a_proof_of_its_key_alone() {
         sender.proof("dpop+jwt", of_token(&token, claims(number, "GET", URL)))
     };
     assert_eq!(verify(&token, &show(&thief, 2)), Err(TokenRefused::Unproven), "it is good for its own key");
+    assert_eq!(verifier.verify(&token), Err(TokenRefused::Unproven), "nor without a proof");
     let used = show(&owner, 3);
     assert_eq!(verify(&token, &used), Ok("ada".to_owned()));
     assert_eq!(verify(&token, &used), Err(TokenRefused::Unproven), "a proof is good once");
@@ -125,4 +127,47 @@ async fn a_bound_token_is_good_with_a_proof_of_its_key_alone() {
     let unbound = client.access_token("shop", &session.id, "orders").await.unwrap().token;
     let proof = owner.proof("dpop+jwt", of_token(&unbound, claims(5, "GET", URL)));
     assert_eq!(verify(&unbound, &proof), Err(TokenRefused::Unproven), "it is bound to no key");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_that_is_bound_to_a_certificate_is_good_with_that_one_alone() {
+    let cluster = Cluster::up("eu", 1);
+    let client = cluster.client("eu").await;
+    let verifier = client.token_verifier("shop", "orders").await.unwrap();
+    let id = client.create("shop").changes(Changes::new().auth(Auth::new("ada"))).await.unwrap().id;
+    let token = client.certificate_bound_access_token("shop", &id, "orders", b"abc").await.unwrap().token;
+    let claims = verifier.verify_with_certificate(&token, b"abc").unwrap();
+    assert_eq!(claims.cnf["x5t#S256"], "ungWv48Bz-pBQUDeXa4iI7ADYaOWF3qctBD_YfIAFa0");
+    let unbound = client.access_token("shop", &id, "orders").await.unwrap().token;
+    for refused in [
+        verifier.verify_with_certificate(&token, b"abd"),
+        verifier.verify(&token),
+        verifier.verify_with_certificate(&unbound, b"abc"),
+    ] {
+        assert_eq!(refused, Err(TokenRefused::Unproven));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_that_starts_after_a_logout_refuses_its_tokens() {
+    let cluster = Cluster::up("eu", 1);
+    let client = cluster.client("eu").await;
+    let mut revocations = client.watch("shop").revocations_only().await.unwrap();
+    let log_in = async |name: &str| {
+        let id = client.create("shop").changes(Changes::new().auth(Auth::new(name))).await.unwrap().id;
+        (client.access_token("shop", &id, "orders").await.unwrap().token, id)
+    };
+    let (ada, bob, eve) = (log_in("ada").await, log_in("bob").await, log_in("eve").await);
+    client.revoke("shop", &bob.1, "logout").await.unwrap();
+    let first = revocations.next().await.unwrap().unwrap().remove(0);
+    assert!(matches!(first.kind, WatchKind::Revoked { .. }), "the logins are not told");
+    client.end_all_sessions("shop", "eve").await.unwrap();
+    let verifier = client.token_verifier("shop", "orders").await.unwrap();
+    for ((token, _), is_live) in [(&ada, true), (&bob, false), (&eve, false)] {
+        assert_eq!(verifier.verify(token), Err(TokenRefused::Unconfirmed));
+        verifier.confirm(token).await.unwrap();
+        assert_eq!(verifier.verify(token).is_ok(), is_live);
+    }
+    client.revoke("shop", &ada.1, "logout").await.unwrap();
+    eventually("the logout is known", || async { verifier.verify(&ada.0) == Err(TokenRefused::Ended) }).await;
 }

@@ -80,6 +80,7 @@ impl TokenCalls {
             audience: request.audience,
             lifetime_ms: request.lifetime_ms,
             key_thumbprint: request.key_thumbprint,
+            certificate_thumbprint: request.certificate_thumbprint,
             causal_token: request.causal_token,
         };
         check(&mint)?;
@@ -126,7 +127,6 @@ impl TokenCalls {
         let exp = now_ms.saturating_add(lifetime_ms).min(session.absolute_deadline_ms) / 1_000;
         let jti: u128 = self.handler.coordinator.env.rng.with(|rng| rng.random());
         let key = <[u8; 16]>::try_from(&session.feed_key[..]).unwrap_or_default();
-        let thumbprint = Some(&request.key_thumbprint).filter(|it| !it.is_empty());
         let claims = Claims {
             iss: self.tokens.issuer.clone(),
             sub: auth.principal,
@@ -141,7 +141,7 @@ impl TokenCalls {
             amr: auth.methods,
             auth_time: auth.auth_time_ms / 1_000,
             roles: auth.roles,
-            cnf: thumbprint.map(|it| ("jkt".to_owned(), it.clone())).into_iter().collect(),
+            cnf: bindings(request).map(|(_, claim, it)| (claim.to_owned(), it.clone())).collect(),
         };
         let unsigned = |_| Failure::new(Reason::Internal, "the token cannot be signed");
         let access_token = self.tokens.sign(&claims).map_err(unsigned)?;
@@ -166,6 +166,15 @@ impl TokenCalls {
     }
 }
 
+/// What a token is to be bound to: the field of the request, the member of `cnf`, and the thumbprint.
+fn bindings(request: &pb::MintRequest) -> impl Iterator<Item = (&'static str, &'static str, &String)> {
+    let all = [
+        ("key_thumbprint", "jkt", &request.key_thumbprint),
+        ("certificate_thumbprint", "x5t#S256", &request.certificate_thumbprint),
+    ];
+    all.into_iter().filter(|(.., thumbprint)| !thumbprint.is_empty())
+}
+
 fn check(request: &pb::MintRequest) -> Result<(), Failure> {
     if !(1..=AUDIENCE_BYTES_MAX).contains(&request.audience.len()) {
         return Err(Failure::field("audience", "1 to 256 bytes"));
@@ -177,8 +186,8 @@ fn check(request: &pb::MintRequest) -> Result<(), Failure> {
         text.len() == THUMBPRINT_BYTES
             && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
     };
-    if !request.key_thumbprint.is_empty() && !is_thumbprint(&request.key_thumbprint) {
-        return Err(Failure::field("key_thumbprint", "empty, or 43 characters of base64url"));
+    if let Some((field, ..)) = bindings(request).find(|(.., it)| !is_thumbprint(it)) {
+        return Err(Failure::field(field, "empty, or 43 characters of base64url"));
     }
     Ok(())
 }
@@ -214,7 +223,7 @@ unary! {
     refresh: RefreshRequest -> MintResponse by |this, caller, message, timeout| Self::refresh(this, &caller, message, timeout);
     introspect: IntrospectRequest -> IntrospectResponse by |this, caller, message, timeout| Self::introspect(this, message, timeout);
     get_keys: GetKeysRequest -> GetKeysResponse by |this, _caller, _message, _timeout| async {
-        let jwks = this.tokens.key_set(this.handler.coordinator.env.clock.wall_ms());
-        Ok::<_, Failure>(pb::GetKeysResponse { jwks })
+        let answered_at_ms = this.handler.coordinator.env.clock.wall_ms();
+        Ok::<_, Failure>(pb::GetKeysResponse { jwks: this.tokens.key_set(answered_at_ms), answered_at_ms })
     };
 }

@@ -52,7 +52,7 @@ pub struct Claims {
     /// Its roles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,
-    /// `jkt`: the thumbprint of the key that the client must have.
+    /// The thumbprint of the key (`jkt`) or certificate (`x5t#S256`) that the client must have.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub cnf: BTreeMap<String, String>,
 }

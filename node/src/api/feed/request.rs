@@ -19,6 +19,7 @@ pub(super) struct Filter {
     pub(super) key: Option<Key>,
     pub(super) include_values: bool,
     pub(super) final_state: bool,
+    pub(super) revocations_only: bool,
 }
 
 /// What to follow.
@@ -55,9 +56,13 @@ pub(super) async fn read(request: pb::WatchRequest, handler: &Handler) -> Result
             *place = Some(read);
         }
     }
-    let pb::WatchRequest { namespace, principal, include_values, final_state, .. } = request;
+    let pb::WatchRequest { namespace, principal, include_values, final_state, revocations_only, .. } =
+        request;
     let key = target.map(|target| target.key);
-    Ok(Watch { filter: Filter { namespace, principal, key, include_values, final_state }, partitions })
+    Ok(Watch {
+        filter: Filter { namespace, principal, key, include_values, final_state, revocations_only },
+        partitions,
+    })
 }
 
 /// This node does not hold a partition.

@@ -258,7 +258,7 @@ impl Watcher {
             return;
         }
         let is_wanted = is_of_namespace && self.filter.key.is_none_or(|key| key == entry.key);
-        if !is_wanted {
+        if !is_wanted || self.filter.revocations_only && fragment.body().is_some() {
             return;
         }
         let told = judge(&fragment, Dot { origin: entry.origin, seq: entry.seq });
@@ -354,7 +354,9 @@ impl Watcher {
 
     /// Queues what has expired in each partition since the last look.
     async fn look(&mut self) -> Result<(), Failure> {
-        let Some(until) = self.handler.expired_until() else { return Ok(()) };
+        let Some(until) = self.handler.expired_until().filter(|_| !self.filter.revocations_only) else {
+            return Ok(());
+        };
         let unknown = Frontier::end_of(self.handler.coordinator.engine.removed_unknown_ms());
         let sessions: Vec<_> = self.parts.keys().copied().filter(|it| !self.is_global(*it)).collect();
         for partition in sessions {
