@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use zeroize::{Zeroize, Zeroizing};
+
 use super::KeyFingerprint;
 
 const SESSION_KEY_CONTEXT: &str = "sojourn 2026-11 session key hash v1";
@@ -41,10 +43,10 @@ impl ClusterKey {
     /// If it cannot be read or holds something else.
     pub fn read(path: &Path) -> Result<Self, KeyError> {
         let shown = || path.display().to_string();
-        let mut text = std::fs::read_to_string(path)
+        let text = std::fs::read_to_string(path)
+            .map(Zeroizing::new)
             .map_err(|error| KeyError::Unreadable { path: shown(), detail: error.to_string() })?;
-        let key = Self::parse(text.trim());
-        wipe_text(&mut text);
+        let key = Self::parse(text.trim_start_matches('\u{feff}').trim());
         key.ok_or_else(|| KeyError::Malformed { path: shown() })
     }
 
@@ -96,9 +98,7 @@ impl ClusterKey {
 
 impl Drop for ClusterKey {
     fn drop(&mut self) {
-        self.bytes.fill(0);
-        // Keeps the compiler from leaving the write out as dead.
-        std::hint::black_box(&self.bytes);
+        self.bytes.zeroize();
     }
 }
 
@@ -110,13 +110,6 @@ impl std::fmt::Debug for ClusterKey {
 
 fn hex_digit(digit: u8) -> Option<u8> {
     char::from(digit).to_digit(16).and_then(|value| u8::try_from(value).ok())
-}
-
-fn wipe_text(text: &mut String) {
-    let length = text.len();
-    text.clear();
-    text.extend(std::iter::repeat_n('0', length));
-    std::hint::black_box(text.as_str());
 }
 
 #[cfg(test)]

@@ -5,13 +5,23 @@
 
 use std::fmt;
 
+use subtle::ConstantTimeEq;
+
 /// Bytes of a secret.
 pub const SECRET_BYTES: usize = 16;
 
 /// Stands for a secret in the record: a keyed hash, so that nothing on a disk or on a
 /// wire between nodes can be used as an id.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Default, Eq, PartialOrd, Ord, Hash)]
+#[allow(clippy::derived_hash_with_manual_eq, reason = "equal values have equal bytes")]
 pub struct SecretHash(pub [u8; 16]);
+
+impl PartialEq for SecretHash {
+    /// Takes the same time wherever two hashes differ.
+    fn eq(&self, other: &Self) -> bool {
+        u128::from_ne_bytes(self.0).ct_eq(&u128::from_ne_bytes(other.0)).into()
+    }
+}
 
 /// What a hash is made of cannot begin like this: neither a namespace nor a length does.
 const OF_SECRET: [u8; 2] = [0xff, 1];

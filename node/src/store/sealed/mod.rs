@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use zeroize::Zeroizing;
 
 use crate::env::{Rng, SharedRng};
 
@@ -62,7 +63,9 @@ impl SealedStore {
         let start = u32::try_from(salts.0.len())
             .map_err(|_| StoreError::Unusable { detail: "the store was started too often".to_owned() })?;
         let mut batch = Batch::default();
-        let mut secrets = salts.0.iter().map(|salt| start_secret(key, salt)).collect::<Vec<_>>();
+        // With room for the new one: a vector that grows leaves a copy behind.
+        let mut secrets = Zeroizing::new(Vec::with_capacity(salts.0.len() + 1));
+        secrets.extend(salts.0.iter().map(|salt| start_secret(key, salt)));
         let salt = rng.with(|rng| rng.random());
         salts.0.push(salt);
         match own {

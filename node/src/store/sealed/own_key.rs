@@ -5,6 +5,7 @@
 //! learns the old key and later takes the disk opens nothing.
 
 use ring::aead::{Aad, NONCE_LEN, Nonce};
+use zeroize::Zeroize;
 
 use super::{StoreError, aead_key};
 use crate::env::{Rng, SharedRng};
@@ -19,6 +20,13 @@ pub struct DiskKeys {
     pub current: [u8; 32],
     /// Still opens what it has wrapped.
     pub previous: Option<[u8; 32]>,
+}
+
+impl Drop for DiskKeys {
+    fn drop(&mut self) {
+        self.current.zeroize();
+        self.previous.zeroize();
+    }
 }
 
 impl DiskKeys {
