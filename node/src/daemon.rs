@@ -122,6 +122,7 @@ fn start(arguments: &Arguments) -> Result<(), RunError> {
         }
         let (address, serving) = (config.api.health_listen.clone(), process.serving.clone());
         let metrics = process.metrics.clone();
+        let login = config.api.metrics_need_login.then(|| process.token_endpoints.clone());
         let more =
             console::routes(process.console.clone()).merge(token_endpoints::routes(process.token_endpoints.clone()));
         let secrets = config.keys.id_keys()?.token_secrets();
@@ -129,7 +130,7 @@ fn start(arguments: &Arguments) -> Result<(), RunError> {
         let clock = env.clock.clone();
         tokio::select! {
             ended = run_in(&process, config, env, store, shutdown) => ended,
-            served = probes::serve(&address, serving.clone(), metrics, more, tokens, clock), if !address.is_empty() => {
+            served = probes::serve(&address, serving.clone(), metrics, login, more, tokens, clock), if !address.is_empty() => {
                 let detail = served.err().map_or_else(String::new, |error| error.to_string());
                 Err(RunError::Listen { address, detail })
             }

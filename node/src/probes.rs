@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use axum::Router;
 use axum::body::Body;
 use axum::http::header::{CONTENT_TYPE, HOST};
-use axum::http::{Request, StatusCode};
+use axum::http::{HeaderMap, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use hyper_util::rt::TokioIo;
@@ -16,6 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::api::Metrics;
 use crate::env::Clock;
 use crate::telemetry::Readiness;
+use crate::token_endpoints;
 use crate::tokens::Tokens;
 
 /// How long a node may take to say whether it takes calls.
@@ -35,6 +36,7 @@ pub(crate) async fn serve(
     address: &str,
     readiness: Arc<Readiness>,
     metrics: Arc<OnceLock<Metrics>>,
+    metrics_login: Option<token_endpoints::Shared>,
     more: Router,
     tokens: Tokens,
     clock: Arc<dyn Clock>,
@@ -57,7 +59,7 @@ pub(crate) async fn serve(
     let routes = Router::new()
         .route("/livez", get(|| async { "alive\n" }))
         .route("/readyz", get(ready))
-        .route("/metrics", get(move || tell(metrics.clone())))
+        .route("/metrics", get(move |headers| tell(metrics, metrics_login, headers)))
         .route("/.well-known/jwks.json", get(keys))
         .merge(more);
     // The console looks where a password comes from.
@@ -92,7 +94,14 @@ async fn status(address: &str) -> Result<StatusCode, Box<dyn std::error::Error +
     }
 }
 
-async fn tell(metrics: Arc<OnceLock<Metrics>>) -> Response {
+async fn tell(
+    metrics: Arc<OnceLock<Metrics>>,
+    login: Option<token_endpoints::Shared>,
+    headers: HeaderMap,
+) -> Response {
+    if let Some(refusal) = login.and_then(|login| token_endpoints::refusal_of_metrics(&login, &headers)) {
+        return refusal;
+    }
     let Some(metrics) = metrics.get() else {
         return (StatusCode::SERVICE_UNAVAILABLE, "the node is starting\n").into_response();
     };

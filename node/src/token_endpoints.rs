@@ -1,4 +1,4 @@
-//! `POST /introspect` (RFC 7662) and `POST /revoke` (RFC 7009) at the operations port.
+//! `POST /introspect` (RFC 7662) and `POST /revoke` (RFC 7009) at the operations port, and the login of their clients.
 
 use std::sync::{Arc, OnceLock};
 
@@ -27,7 +27,7 @@ struct Asked {
     namespace: Option<String>,
 }
 
-type Shared = Arc<OnceLock<TokenEndpoints>>;
+pub(crate) type Shared = Arc<OnceLock<TokenEndpoints>>;
 type Given = Result<Form<Asked>, FormRejection>;
 
 pub(crate) fn routes(endpoints: Shared) -> Router {
@@ -56,6 +56,16 @@ async fn revoke(State(endpoints): State<Shared>, headers: HeaderMap, given: Give
         Ok(()) => StatusCode::OK.into_response(),
         Err(why) => unanswered(&why),
     }
+}
+
+/// The answer to a client that may not read metrics; none if it may.
+pub(crate) fn refusal_of_metrics(endpoints: &Shared, headers: &HeaderMap) -> Option<Response> {
+    let Some(endpoints) = endpoints.get() else { return Some(starting()) };
+    let (client, password) = basic(headers).unwrap_or_default();
+    Some(match endpoints.admit_to_metrics(&client, &password).err()? {
+        Unanswered::NotGranted => (StatusCode::FORBIDDEN, "metrics need the role operate\n").into_response(),
+        why => unanswered(&why),
+    })
 }
 
 fn starting() -> Response {

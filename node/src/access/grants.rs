@@ -56,6 +56,7 @@ struct Grant {
 struct Limit {
     client: String,
     calls_per_second_max: Option<u32>,
+    calls_under_way_max: Option<u32>,
     connections_max: Option<u32>,
 }
 
@@ -149,6 +150,11 @@ impl Grants {
         self.limit(client)?.connections_max
     }
 
+    /// Calls of a client that may wait at each node; none: as many as there is room for.
+    pub(super) fn calls_under_way_max(&self, client: &str) -> Option<u32> {
+        self.limit(client)?.calls_under_way_max
+    }
+
     fn limit(&self, client: &str) -> Option<&Limit> {
         self.limits.get(client).or_else(|| self.limits.get(EVERYBODY))
     }
@@ -166,14 +172,17 @@ impl Grants {
 impl Limit {
     fn validate(&self, number: usize) -> Result<(), GrantsError> {
         check_client("limit", number, &self.client)?;
-        let limits =
-            [("calls_per_second_max", self.calls_per_second_max), ("connections_max", self.connections_max)];
+        let limits = [
+            ("calls_per_second_max", self.calls_per_second_max),
+            ("calls_under_way_max", self.calls_under_way_max),
+            ("connections_max", self.connections_max),
+        ];
         if let Some((field, _)) = limits.iter().find(|(_, most)| *most == Some(0)) {
             let allowed = "1 or more; a client without a role may call nothing";
             return Err(invalid("limit", number, field, "0", allowed));
         }
         if limits.iter().all(|(_, most)| most.is_none()) {
-            let allowed = "a number, unless connections_max is set";
+            let allowed = "a number, unless calls_under_way_max or connections_max is set";
             return Err(invalid("limit", number, "calls_per_second_max", "not set", allowed));
         }
         Ok(())

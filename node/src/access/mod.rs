@@ -16,7 +16,7 @@ pub use renewal::GrantsRenewal;
 
 use self::grants::Quota;
 use self::methods::{audited, short};
-use self::pace::Pace;
+use self::pace::{Pace, UnderWay};
 use crate::audit::{Audit, Entry};
 use crate::env::Clock;
 use crate::security::PeerIdentity;
@@ -153,6 +153,18 @@ impl Caller {
         pace.take(self.access.clock.monotonic(), most).map_err(|wait| {
             let message = format!("{client} makes more than {most} calls a second at this node");
             Failure::new(Reason::TooManyCalls, message).with("limit", most).retry_after(wait)
+        })
+    }
+
+    /// A place for a call that has to wait, if the client has a limit of those.
+    pub(crate) fn enter(&self) -> Result<Option<UnderWay<'_>>, Failure> {
+        let Some((client, grants)) = self.judged() else { return Ok(None) };
+        let Some((pace, most)) = self.pace.as_ref().zip(grants.calls_under_way_max(client)) else {
+            return Ok(None);
+        };
+        pace.enter(most).map(Some).ok_or_else(|| {
+            let message = format!("{client} has {most} calls under way at this node, and may have no more");
+            Failure::new(Reason::TooManyCalls, message).with("limit", most)
         })
     }
 

@@ -1,15 +1,34 @@
-//! How fast a client calls: as a leaky bucket that holds the calls of one second.
+//! How fast a client calls: as a leaky bucket that holds the calls of one second, and by its calls under way.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// When the bucket will be empty, in nanoseconds of the monotonic clock.
 #[derive(Default)]
-pub(super) struct Pace(AtomicU64);
+pub(super) struct Pace {
+    /// When the bucket will be empty, in nanoseconds of the monotonic clock.
+    empty_ns: AtomicU64,
+    under_way: AtomicU32,
+}
+
+/// Counts as a call under way until it is dropped.
+pub(crate) struct UnderWay<'a>(&'a AtomicU32);
+
+impl Drop for UnderWay<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
 
 impl Pace {
+    /// None if so many calls are under way already.
+    pub(super) fn enter(&self, most: u32) -> Option<UnderWay<'_>> {
+        let add = |calls| (calls < most).then(|| calls + 1);
+        self.under_way.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
+        Some(UnderWay(&self.under_way))
+    }
+
     /// Takes one call, of so many a second.
     ///
     /// # Errors
@@ -22,7 +41,7 @@ impl Pace {
             let empty_ns = empty_ns.max(now_ns).saturating_add(each_ns);
             (empty_ns <= full_ns).then_some(empty_ns)
         };
-        let taken = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+        let taken = self.empty_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
         taken.map(drop).map_err(|empty_ns| {
             Duration::from_nanos(empty_ns.saturating_add(each_ns).saturating_sub(full_ns))
         })

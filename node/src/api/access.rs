@@ -175,9 +175,13 @@ impl Handler {
 
     /// The answer to a call that its client may not make.
     pub(super) fn refusal(&self, caller: &Caller, call: &Call) -> Option<Reply> {
-        let error = admit(call, caller).err()?.into_error();
+        Some(self.refuse(call, admit(call, caller).err()?))
+    }
+
+    fn refuse(&self, call: &Call, failure: Failure) -> Reply {
+        let error = failure.into_error();
         self.observe(method(call), Some(&error), self.coordinator.env.clock.monotonic());
-        Some(Reply::Error(error))
+        Reply::Error(error)
     }
 
     /// Answers a call, and writes it into the audit log if it is to be there. The way of a call is deep: its state is on
@@ -189,6 +193,10 @@ impl Handler {
         timeout: Option<Duration>,
         hop: Hop,
     ) -> Reply {
+        let _under_way = match caller.enter() {
+            Ok(under_way) => under_way,
+            Err(failure) => return self.refuse(&call, failure),
+        };
         if let Some(reply) = self.call_soon(&call, timeout).await {
             return reply;
         }
@@ -198,9 +206,7 @@ impl Handler {
                 (sessions, bytes)
             };
             if let Err(failure) = caller.admit_session(&request.namespace, held) {
-                let error = failure.into_error();
-                self.observe(method(&call), Some(&error), self.coordinator.env.clock.monotonic());
-                return Reply::Error(error);
+                return self.refuse(&call, failure);
             }
         }
         let entry = match begin_call(&call, caller) {

@@ -18,6 +18,7 @@ use super::ids;
 use super::status::{Failure, Reason};
 use super::token_service::TokenCalls;
 use crate::access::Caller;
+use crate::security::PeerIdentity;
 use crate::tokens::{Claims, Tokens};
 
 /// What the feed and the audit log tell of a session that ended so.
@@ -139,6 +140,13 @@ impl TokenEndpoints {
             Reply::Error(error) => Err(error.into()),
             _ => Ok(()),
         }
+    }
+
+    /// Lets a client read the node's metrics.
+    pub(crate) fn admit_to_metrics(&self, client: &str, password: &str) -> Result<(), Unanswered> {
+        self.caller(client, password)?;
+        // A path that is no method needs the role `operate`.
+        Ok(self.handler.access.may_call(&PeerIdentity::Client { name: client.to_owned() }, "/metrics")?)
     }
 
     fn claims(&self, token: &str) -> Option<Claims> {

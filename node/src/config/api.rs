@@ -49,6 +49,8 @@ pub struct ApiConfig {
     pub console_password_file: PathBuf,
     /// Services that may ask over HTTP whether access tokens are good, each with the file of its password.
     pub token_clients: BTreeMap<String, PathBuf>,
+    /// `/metrics` answers only those of them that have the role `operate`. Default: no, it answers everybody.
+    pub metrics_need_login: bool,
     /// How access tokens are signed. Default `EdDSA`.
     pub token_algorithm: TokenAlgorithm,
 }
@@ -72,6 +74,7 @@ impl Default for ApiConfig {
             health_listen: String::new(),
             console_password_file: PathBuf::new(),
             token_clients: BTreeMap::new(),
+            metrics_need_login: false,
             token_algorithm: TokenAlgorithm::default(),
         }
     }

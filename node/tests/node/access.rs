@@ -2,6 +2,8 @@
 
 use prost::Message;
 use sojourn_node::access::{METHODS, Role};
+use sojourn_node::coordinator::CausalToken;
+use sojourn_node::session::{Origin, ReplicaId};
 use sojourn_proto::directory::v1 as directory;
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
 use sojourn_proto::export::v1 as export;
@@ -16,7 +18,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_types::StatusExt;
 
-use crate::support::nodes::{World, free_address, until};
+use crate::support::nodes::{World, assert_refused, free_address, until};
 
 const GRANTS: &str = "
     [[grant]]
@@ -334,4 +336,30 @@ async fn who_did_what_is_in_the_audit_log_without_ids_and_names() {
     node.stop().await;
     let key = sojourn_node::security::ClusterKey::parse(&"5a".repeat(32)).unwrap().audit_key();
     assert_eq!(sojourn_node::audit::verify(&log, key).unwrap().last, 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_has_as_many_calls_under_way_as_its_limit() {
+    let world = World::new(&[("eu", "eu-1")]);
+    let grants = world.dir().join("grants.toml");
+    std::fs::write(&grants, format!("{GRANTS}\n[[limit]]\nclient = '*'\ncalls_under_way_max = 2\n")).unwrap();
+    let node = world.start(0, &format!("[access]\ngrants_file = '{}'\n", grants.display())).await;
+    let client = |name| SessionServiceClient::new(world.channel_as(0, name));
+    let create = async |name: &'static str| {
+        client(name).create(pb::CreateRequest { namespace: name.into(), ..Default::default() }).await
+    };
+    let made = create("one").await.unwrap().into_inner();
+    // Reads that wait for a write which never comes, each on a connection of its own.
+    let mut token = CausalToken::decode(&made.causal_token).unwrap();
+    token.vector.dots.insert(Origin { replica: ReplicaId(1), incarnation: 0 }, 9);
+    let causal_token = CausalToken::encode(token.partition, &token.vector);
+    let options = Some(pb::ReadOptions { causal_token, ..Default::default() });
+    let get = pb::GetRequest { namespace: "one".into(), session_id: made.session_id, options };
+    let reads = (0..3).map(|_| Box::pin(async { client("one").get(get.clone()).await }));
+    let (first, _, waiting) = futures::future::select_all(reads).await;
+    assert_refused(first, Code::ResourceExhausted, "TOO_MANY_CALLS");
+    create("two").await.unwrap();
+    drop(waiting);
+    until("there is room again", async || create("one").await.is_ok()).await;
+    node.stop().await;
 }

@@ -52,7 +52,7 @@ fn node_with_endpoints(address: &str, dir: &Path) -> (Daemon, Running) {
     };
     let (password, grants) = (file("password", &format!("{PASSWORD}\n")), file("grants.toml", GRANTS));
     let daemon = Daemon::new(&format!(
-        "[api]\nhealth_listen = '{address}'\ntoken_algorithm = 'ES256'\n\
+        "[api]\nhealth_listen = '{address}'\ntoken_algorithm = 'ES256'\nmetrics_need_login = true\n\
          token_clients = {{ gateway = '{password}', other = '{password}', shop = '{password}' }}\n[access]\ngrants_file = '{grants}'\n"
     ));
     let running = Running(daemon.command().stderr(Stdio::null()).spawn().unwrap());
@@ -129,4 +129,19 @@ async fn a_token_that_is_revoked_over_http_ends_with_its_session() {
     assert_eq!(revoke("shop", "token=%00&namespace=shop").0, 200);
     assert_eq!(revoke("shop", "hint=none"), (400, json!({ "error": "invalid_request" })));
     assert_eq!(post(&address, "/revoke", ("shop", "wrong"), "token=a").0, 401);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metrics_are_for_operators_where_they_need_a_login() {
+    let (address, dir) = (free_address(), tempfile::tempdir().unwrap());
+    let (daemon, _running) = node_with_endpoints(&address, dir.path());
+    daemon.world.attach(0).await;
+    let get = |head: &str| {
+        send(&address, &format!("GET /metrics HTTP/1.1\r\n{head}"), "").unwrap()[9..12].to_owned()
+    };
+    let status = |client: &str, password: &str| {
+        get(&format!("authorization: Basic {}\r\n", STANDARD.encode(format!("{client}:{password}"))))
+    };
+    until("told", async || status("shop", PASSWORD) == "200").await;
+    assert_eq!([get(""), status("shop", "another"), status("gateway", PASSWORD)], ["401", "401", "403"]);
 }
