@@ -38,7 +38,7 @@ pub struct EngineConfig {
     pub block_bytes_max: usize,
     /// Log entries that wait for the disk, in bytes; beyond, writes wait. Default 32 MiB.
     pub log_pending_bytes_max: usize,
-    /// Newest log blocks kept in memory for peers that lag a little, in bytes. Default 32 MiB.
+    /// Newest log blocks kept in memory for peers that lag a little, in bytes. Default 8 MiB.
     pub log_memory_bytes_max: usize,
     /// The log on disk, in bytes; older blocks are dropped once checkpointed. Default 256 MiB.
     pub log_disk_bytes_max: u64,
@@ -89,7 +89,7 @@ impl Default for EngineConfig {
             disk_timeout_ms: 30_000,
             block_bytes_max: 64 * 1024,
             log_pending_bytes_max: 32 * MIB,
-            log_memory_bytes_max: 32 * MIB,
+            log_memory_bytes_max: 8 * MIB,
             log_disk_bytes_max: 256 * MIB as u64,
             feed_bytes_max: 16 * MIB,
             final_bytes_max: 16 * MIB,

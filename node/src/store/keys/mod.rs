@@ -20,7 +20,7 @@ use super::{Batch, Store, StoreError, Tree};
 /// The format of all that is in the store, named in [`FormatVersion`]. A release opens its own and all earlier ones.
 ///
 /// 4 was that of stores with a key of their own ([`WrappedKeys`]). 5 has [`Tree::Deltas`], without which an earlier release
-/// would read large sessions as they once were.
+/// would read large sessions as they once were, and applies large batches in smaller pieces.
 pub const FORMAT_VERSION: u32 = 5;
 
 /// The version byte of every value so far.

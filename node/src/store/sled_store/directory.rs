@@ -4,7 +4,7 @@
 //! LOCK          locked while a process has the store open
 //! CURRENT       the format, and the name of the database that counts
 //! SYNCED        the number of a batch that was synced, now and then
-//! BATCH         a large batch while it is applied
+//! BATCH-5       a large batch while it is applied
 //! db-00000001/  that database, by sled
 //! log/          the replication log
 //! ```
@@ -28,6 +28,7 @@ use parking_lot::Mutex;
 
 use super::super::StoreError;
 use super::super::files::{io, sync_directory};
+use super::large_batch::Form;
 
 /// The names of formats that can be opened, the newest last. The numbers are those of [`keys::FORMAT_VERSION`]; format
 /// 2 changed nothing here.
@@ -42,7 +43,6 @@ const SYNCED: &str = "SYNCED";
 const SYNCED_NEXT: &str = "SYNCED.next";
 const DATABASE_PREFIX: &str = "db-";
 const LOG: &str = "log";
-const LARGE_BATCH: &str = "BATCH";
 
 /// A process just ended, or one being started by it, may hold the lock a moment longer.
 const LOCK_RETRIES_MAX: u32 = 20;
@@ -99,8 +99,8 @@ impl Directory {
     }
 
     /// Where a large batch is kept while it is applied.
-    pub(super) fn large_batch(&self) -> PathBuf {
-        self.path.join(LARGE_BATCH)
+    pub(super) fn large_batch(&self, form: Form) -> PathBuf {
+        self.path.join(form.file)
     }
 
     /// Whether the log has yet to be taken over from the database.

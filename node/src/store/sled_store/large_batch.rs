@@ -19,8 +19,18 @@ use super::super::{Batch, Change, StoreError, Tree};
 
 /// A batch with more bytes is applied in pieces.
 const LARGE_BYTES: usize = 2 << 20;
-const PIECE_BYTES: usize = 1 << 20;
 const HASH_BYTES: usize = 16;
+
+/// A start counts the pieces that were applied before a crash, perhaps by another release. So each size of pieces has a
+/// file of its own.
+#[derive(Clone, Copy)]
+pub(super) struct Form {
+    pub(super) file: &'static str,
+    piece_bytes: usize,
+}
+
+pub(super) const CURRENT: Form = Form { file: "BATCH-5", piece_bytes: 64 << 10 };
+pub(super) const BEFORE_FORMAT_5: Form = Form { file: "BATCH", piece_bytes: 1 << 20 };
 
 /// Whether a batch is to be applied in pieces.
 pub(super) fn is_large(batch: &Batch) -> bool {
@@ -32,11 +42,11 @@ fn bytes((_, key, value): &Change) -> usize {
 }
 
 /// The batch in pieces, in its order.
-pub(super) fn pieces(batch: Batch) -> impl Iterator<Item = Batch> {
+pub(super) fn pieces(batch: Batch, form: Form) -> impl Iterator<Item = Batch> {
     let mut changes = batch.changes.into_iter();
     std::iter::from_fn(move || {
         let (mut piece, mut piece_bytes) = (Batch::default(), 0);
-        while piece_bytes < PIECE_BYTES {
+        while piece_bytes < form.piece_bytes {
             let Some(change) = changes.next() else { break };
             piece_bytes += bytes(&change);
             piece.changes.push(change);
@@ -150,7 +160,7 @@ mod tests {
         keep(&path, 17, &batch).unwrap();
         let (after, read) = kept(&path).unwrap().unwrap();
         assert!(after == 17 && read.changes == batch.changes);
-        let pieces: Vec<Batch> = pieces(batch.clone()).collect();
+        let pieces: Vec<Batch> = pieces(batch.clone(), BEFORE_FORMAT_5).collect();
         assert!(pieces.len() == 4 && pieces.iter().all(|piece| !is_large(piece)));
         assert!(pieces.into_iter().flat_map(|piece| piece.changes).eq(batch.changes));
 

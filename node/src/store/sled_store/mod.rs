@@ -107,7 +107,8 @@ impl SledStore {
             log,
             directory,
         });
-        store.complete_large_batch()?;
+        store.complete_large_batch(large_batch::BEFORE_FORMAT_5)?;
+        store.complete_large_batch(large_batch::CURRENT)?;
         store.remove_old_log()?;
         Ok(store)
     }
@@ -135,15 +136,16 @@ impl SledStore {
         if !large_batch::is_large(&batch) {
             return self.apply_whole(&mut writer, batch);
         }
-        let after = self.applied.load(Ordering::Acquire);
-        self.fail(large_batch::keep(&self.directory.large_batch(), after, &batch))?;
-        self.apply_in_pieces(&mut writer, large_batch::pieces(batch))
+        let (after, form) = (self.applied.load(Ordering::Acquire), large_batch::CURRENT);
+        self.fail(large_batch::keep(&self.directory.large_batch(form), after, &batch))?;
+        self.apply_in_pieces(&mut writer, form, large_batch::pieces(batch, form))
     }
 
     /// Applies pieces of a batch that is kept in a file until they are synced.
     fn apply_in_pieces(
         &self,
         writer: &mut Writer,
+        form: large_batch::Form,
         mut pieces: impl Iterator<Item = Batch>,
     ) -> Result<(), StoreError> {
         let applied = pieces.try_for_each(|piece| self.apply_whole(writer, piece));
@@ -151,20 +153,20 @@ impl SledStore {
         // piece that failed, not even if only a read did.
         self.fail(applied.map_err(large_batch::interrupted))?;
         self.fail(self.current.read().sync())?;
-        self.fail(large_batch::forget(&self.directory.large_batch()))
+        self.fail(large_batch::forget(&self.directory.large_batch(form)))
     }
 
     /// Ends a large batch that a crash has interrupted.
-    fn complete_large_batch(&self) -> Result<(), StoreError> {
-        let path = self.directory.large_batch();
+    fn complete_large_batch(&self, form: large_batch::Form) -> Result<(), StoreError> {
+        let path = self.directory.large_batch(form);
         let mut writer = self.writer.lock();
         let missing = large_batch::kept(&path)?.and_then(|(after, batch)| {
             // Each piece has a number of its own, so the last number tells how many are there.
             let applied = self.applied.load(Ordering::Acquire).checked_sub(after)?;
-            Some(large_batch::pieces(batch).skip(usize::try_from(applied).unwrap_or(usize::MAX)))
+            Some(large_batch::pieces(batch, form).skip(usize::try_from(applied).unwrap_or(usize::MAX)))
         });
         match missing {
-            Some(pieces) => self.apply_in_pieces(&mut writer, pieces),
+            Some(pieces) => self.apply_in_pieces(&mut writer, form, pieces),
             None => large_batch::forget(&path),
         }
     }

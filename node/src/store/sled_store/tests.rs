@@ -372,11 +372,14 @@ fn a_large_batch_that_was_interrupted_is_completed() {
         found.into_iter().map(|(_, value)| value[0]).collect::<std::collections::BTreeSet<_>>()
     };
     store.apply(version(1)).unwrap();
-    assert!(!directory.path().join("BATCH").exists());
-    for applied in 0..=4 {
+    assert!(!directory.path().join(large_batch::CURRENT.file).exists());
+    let forms = [(large_batch::BEFORE_FORMAT_5, 4), (large_batch::CURRENT, 61)];
+    for ((form, pieces), applied) in
+        forms.into_iter().flat_map(|it| [0, 1, 2, 3, it.1].map(|applied| (it, applied)))
+    {
         let after = store.applied.load(Ordering::Acquire);
-        large_batch::keep(&directory.path().join("BATCH"), after, &version(2)).unwrap();
-        for piece in large_batch::pieces(version(2)).take(applied) {
+        large_batch::keep(&directory.path().join(form.file), after, &version(2)).unwrap();
+        for piece in large_batch::pieces(version(2), form).take(applied) {
             store.apply_whole(&mut store.writer.lock(), piece).unwrap();
         }
         store.sync().unwrap();
@@ -384,9 +387,13 @@ fn a_large_batch_that_was_interrupted_is_completed() {
         copy_directory(directory.path(), crashed.path());
         let opened = SledStore::open(crashed.path(), config()).unwrap();
         assert_eq!(versions(&opened), [2].into(), "{applied} pieces were applied");
-        assert!(!crashed.path().join("BATCH").exists());
+        assert!(!crashed.path().join(form.file).exists());
         let number = opened.applied.load(Ordering::Acquire);
-        assert_eq!(number, after + 4, "a second crash on the way would pass for the end of the batch");
+        assert_eq!(
+            number,
+            after + pieces as u64,
+            "a second crash on the way would pass for the end of the batch"
+        );
         store.apply(version(1)).unwrap();
     }
     // The power took a batch before it.
@@ -394,7 +401,7 @@ fn a_large_batch_that_was_interrupted_is_completed() {
     store.sync().unwrap();
     copy_directory(directory.path(), lost.path());
     let after = store.applied.load(Ordering::Acquire) + 1;
-    large_batch::keep(&lost.path().join("BATCH"), after, &version(2)).unwrap();
+    large_batch::keep(&lost.path().join(large_batch::CURRENT.file), after, &version(2)).unwrap();
     assert_eq!(versions(&SledStore::open(lost.path(), config()).unwrap()), [1].into());
     // The removal of the file was lost with the power: what came later stays.
     large_batch::keep(&directory.path().join("BATCH"), 1, &version(2)).unwrap();
