@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+import subprocess
 import sys
 from collections.abc import Callable
 
 import django
 from browser import browse
 from django.conf import settings
+from django.contrib.auth import SESSION_KEY
 from django.http import HttpRequest, HttpResponse
 from django.test import Client
 from django.urls import path
@@ -22,13 +24,13 @@ answers: list[str] = []
 def login(request: HttpRequest) -> HttpResponse:
     """A new key, as Django's own login makes it."""
     request.session.cycle_key()
-    request.session["user"] = "ada"
+    request.session[SESSION_KEY] = "ada"
     return HttpResponse("in")
 
 
 def me(request: HttpRequest) -> HttpResponse:
     """Who is logged in."""
-    return HttpResponse(request.session.get("user", "nobody"))
+    return HttpResponse(request.session.get(SESSION_KEY, "nobody"))
 
 
 def count(request: HttpRequest) -> HttpResponse:
@@ -79,6 +81,12 @@ def main() -> None:
         return answers.pop()
 
     browse(ask, play_late)
+    ask("login", 0)
+    logout_everywhere = ["principal", "logout", "ada", "--namespace", "redis", "--wait", "all"]
+    sojourn = [os.environ["SOJOURN"], "--data", os.environ["CLUSTER"]]
+    subprocess.run([*sojourn, *logout_everywhere], check=True, capture_output=True)
+    if ask("me", 1) != "nobody":
+        sys.exit("a logout everywhere has not ended the session")
 
 
 if __name__ == "__main__":
