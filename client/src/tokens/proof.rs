@@ -9,6 +9,8 @@ use jsonwebtoken::{Algorithm, DecodingKey, Validation};
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 
+use super::sha256;
+
 /// How far the sender's clock may be off, in seconds.
 const OFF_S_MAX: u64 = 60;
 /// Proofs that are kept in mind, so that none is good twice: 8 700 requests a second.
@@ -116,10 +118,6 @@ fn has_private_key(token: &str) -> Option<bool> {
     let header = URL_SAFE_NO_PAD.decode(token.split('.').next()?).ok()?;
     let header: serde_json::Value = serde_json::from_slice(&header).ok()?;
     Some(header.get("jwk")?.get("d").is_some())
-}
-
-fn sha256(bytes: &[u8]) -> String {
-    URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes))
 }
 
 /// The hash of what makes the key, in the order of the names.
