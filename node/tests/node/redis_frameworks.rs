@@ -94,6 +94,7 @@ async fn spring_may_log_a_user_in_and_out_for_ever() {
             ("SCARD index:ada", "8"),
             // Of such sets there would be a change with each request of each user.
             ("SADD spring:session:expirations:1700000040000 expires:1 expires:2", "2"),
+            ("SREM spring:session:expirations:1700000040000 expires:1", "1"),
             ("SMEMBERS spring:session:expirations:1700000040000", ""),
         ])
         .await;

@@ -13,10 +13,10 @@ use crate::redis::protocol::Reply;
 impl Command<'_> {
     pub(super) async fn of_sets(&self) -> Answer {
         match (self.name, self.parts) {
+            ("SADD" | "SREM", [key, members @ ..]) if !members.is_empty() && notes_ends(key, members) => {
+                Ok(count(distinct(members).len()))
+            }
             ("SADD", [key, members @ ..]) if !members.is_empty() => {
-                if notes_ends(key, members) {
-                    return Ok(count(distinct(members).len()));
-                }
                 let edit = Edit::Members { add: distinct(members), remove: Vec::new() };
                 let before = self.change_members(key, edit, Condition::None).await?;
                 Ok(count(distinct(members).iter().filter(|member| !before.contains(*member)).count()))

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-/// Whether members that are added to a key are such notes: `expires:` and a session's id, in whatever form the
+/// Whether members of a key are such notes: `expires:` and a session's id, in whatever form the
 /// application writes its values.
 pub(in crate::redis) fn notes_ends(key: &[u8], members: &[Bytes]) -> bool {
     const MINUTES: &[u8] = b":expirations:";
