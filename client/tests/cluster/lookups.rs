@@ -250,19 +250,16 @@ async fn a_node_that_was_killed_and_is_back_denies_nothing_that_others_have() {
     assert!(!made.is_empty() && restart.wait().unwrap().success());
 }
 
-/// A port of this machine at which nobody listens.
-fn silent_port() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().to_string()
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_logout_of_a_session_that_a_cut_hides_is_made_after_it() {
     let cluster = Cluster::up("eu,us", 1);
     let in_eu = SojournStore::new(cluster.client("eu").await, "shop");
     let mut config = cluster.config("us");
+    // Bound without listening: it refuses connections, and no other test gets its port.
+    let silent = tokio::net::TcpSocket::new_v4().unwrap();
+    silent.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     for address in cluster.addresses("eu") {
-        config = config.address_override(address, silent_port());
+        config = config.address_override(address, silent.local_addr().unwrap().to_string());
     }
     let in_us = SojournStore::new(Client::connect(config).await.unwrap(), "shop");
     cluster.isolate("us");

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
 use sojourn_node::config::Config;
@@ -236,10 +237,21 @@ async fn open(config: &Config) -> Arc<SledStore> {
     tokio::time::timeout(PATIENCE, opened).await.expect("the disk stayed open")
 }
 
-/// A port that was free a moment ago.
+/// An address that stays free until its node starts, and while that node is stopped.
+///
+/// No two tests get the same port. The ports lie below those that the system hands to outgoing connections and to
+/// listeners on port 0, and below those that `sojourn bench` draws.
 pub(crate) fn free_address() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-    listener.local_addr().unwrap().to_string()
+    static NEXT_PORT: AtomicU16 = AtomicU16::new(10_000);
+    // The probe does not listen: a process that another test spawns meanwhile holds a copy of it until its `exec`.
+    let is_free = |address: &String| {
+        let probe = tokio::net::TcpSocket::new_v4().unwrap();
+        probe.set_reuseaddr(true).unwrap();
+        probe.bind(address.parse().unwrap()).is_ok()
+    };
+    std::iter::repeat_with(|| format!("127.0.0.1:{}", NEXT_PORT.fetch_add(1, Ordering::Relaxed)))
+        .find(is_free)
+        .unwrap()
 }
 
 impl TestNode {
