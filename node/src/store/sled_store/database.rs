@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -17,10 +18,19 @@ pub(super) const SEGMENT_BYTES: usize = 2 << 20;
 const OPEN_ATTEMPTS_MAX: u32 = 200;
 const OPEN_RETRY_MS: u64 = 25;
 
+/// After so many batches the writer waits until sled has written them.
+///
+/// sled 0.34 deadlocks if its writes pile up. To grow its file it waits for an earlier truncation, holding the lock of
+/// its segments (`SegmentAccountant::bump_tip`). That truncation is queued behind writes for a pool of seven threads,
+/// and each write ends by taking the same lock. A batch queues two writes and one for each segment that it fills, so
+/// this bound leaves threads for the truncation.
+const UNWRITTEN_BATCHES_MAX: u64 = 2;
+
 /// One open sled database.
 pub(super) struct Database {
     db: sled::Db,
     file: File,
+    batches: AtomicU64,
 }
 
 impl Database {
@@ -34,7 +44,7 @@ impl Database {
             .flush_every_ms(None);
         let db = open_patiently(&config)?;
         let file = File::open(path.join("db")).map_err(io("opening the database file"))?;
-        let database = Self { db, file };
+        let database = Self { db, file, batches: AtomicU64::new(0) };
         database.sync()?;
         sync_directory(path)?;
         Ok(database)
@@ -65,7 +75,11 @@ impl Database {
                 None => batch.remove(key),
             }
         }
-        self.db.apply_batch(batch).map_err(sled_error("writing"))
+        self.db.apply_batch(batch).map_err(sled_error("writing"))?;
+        if (self.batches.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(UNWRITTEN_BATCHES_MAX) {
+            self.db.flush().map_err(sled_error("writing"))?;
+        }
+        Ok(())
     }
 
     /// Makes everything applied so far survive a power loss.
@@ -107,6 +121,23 @@ fn sled_error(doing: &'static str) -> impl Fn(sled::Error) -> StoreError {
         sled::Error::Unsupported(detail) => StoreError::Unusable { detail },
         error => {
             StoreError::Corrupt { place: format!("the database while {doing}"), detail: error.to_string() }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_do_not_pile_up_in_sled() {
+        let directory = tempfile::tempdir().unwrap();
+        let database = Database::open(directory.path(), 8 << 20).unwrap();
+        for value in [Some(&[1; 10][..]), Some(&[2; 15_000]), None] {
+            for number in 0..10 * UNWRITTEN_BATCHES_MAX {
+                database.apply([(&number.to_be_bytes()[..], value)]).unwrap();
+            }
+            assert_eq!(database.db.flush().unwrap(), 0, "bytes were left to write");
         }
     }
 }
