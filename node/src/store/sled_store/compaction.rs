@@ -18,6 +18,9 @@ use super::layout::{KEYS_END, Plan, entry_bytes};
 use super::usage::Point;
 use super::{SledStore, StoreConfig, Writer};
 
+/// Live data counts as shrinking if more than one byte in so many has gone since the last check.
+const SHRINKING_ONE_IN: u64 = 50;
+
 /// How far the upkeep of the disk has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
@@ -46,10 +49,30 @@ pub fn should_compact(
         && disk_bytes as f64 > compacted_disk_bytes as f64 * 1.5
 }
 
+/// What the last compaction of this process came to.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Compacted {
+    /// Live data when the copy began. What was removed later may have been copied before, and takes space in the copy.
+    live_bytes: u64,
+    /// The size of the copy.
+    disk_bytes: u64,
+}
+
+impl Compacted {
+    /// The size of that copy without the share of the data that has been removed since.
+    fn disk_bytes_for(self, live_bytes: u64) -> u64 {
+        let share = u128::from(self.disk_bytes) * u128::from(live_bytes);
+        let share = share.checked_div(self.live_bytes.into()).and_then(|bytes| u64::try_from(bytes).ok());
+        share.map_or(self.disk_bytes, |bytes| bytes.min(self.disk_bytes))
+    }
+}
+
 /// A copy under way.
 pub(super) struct Copying {
     target: Arc<Database>,
     reached: Point,
+    /// Live data when it began; 0 if that was not counted yet.
+    live_bytes: u64,
 }
 
 impl Copying {
@@ -78,8 +101,14 @@ impl SledStore {
                 let Some(live_bytes) = writer.live.total() else { return self.count_step(&mut writer) };
                 // A copy that was given up must not keep the space it took.
                 self.directory.remove_leftovers()?;
-                let compacted = writer.compacted_disk_bytes;
-                if !should_compact(self.database_bytes()?, live_bytes, compacted, &self.config) {
+                // While sessions expire in numbers, a copy would be of data that is about to go. The wait ends, because
+                // live data cannot lose a share of itself for ever.
+                let before = std::mem::replace(&mut writer.checked_live_bytes, live_bytes);
+                let is_shrinking = before.saturating_sub(live_bytes) > before / SHRINKING_ONE_IN;
+                let compacted = writer.compacted.disk_bytes_for(live_bytes);
+                if is_shrinking
+                    || !should_compact(self.database_bytes()?, live_bytes, compacted, &self.config)
+                {
                     return Ok(Progress::Idle);
                 }
                 self.begin_copy(&mut writer)?;
@@ -147,13 +176,14 @@ impl SledStore {
     pub(super) fn begin_copy(&self, writer: &mut Writer) -> Result<(), StoreError> {
         tracing::info!("a compaction begins");
         let target = Arc::new(Database::open(&self.directory.prepare_next()?, self.config.cache_bytes)?);
-        writer.copying = Some(Copying { target, reached: Point::Start });
+        let live_bytes = writer.live.total().unwrap_or_default();
+        writer.copying = Some(Copying { target, live_bytes, reached: Point::Start });
         Ok(())
     }
 
     /// The next step of a copy, or the swap at its end. A failure gives the copy up.
     fn copy_on(&self) -> Result<Progress, StoreError> {
-        let target = {
+        let (target, live_bytes) = {
             let mut writer = self.writer.lock();
             let Some(mut copying) = writer.copying.take() else { return Ok(Progress::Idle) };
             if let Some(from) = copying.reached.next() {
@@ -161,9 +191,9 @@ impl SledStore {
                 writer.copying = Some(copying);
                 return Ok(Progress::Working);
             }
-            let target = Arc::clone(&copying.target);
+            let copied = (Arc::clone(&copying.target), copying.live_bytes);
             writer.copying = Some(copying);
-            target
+            copied
         };
         // Most is synced while writers go on, so that little is left for the swap.
         let synced = target.sync();
@@ -179,7 +209,7 @@ impl SledStore {
         drop(old);
         self.directory.remove_leftovers()?;
         self.compactions.fetch_add(1, Ordering::Relaxed);
-        self.writer.lock().compacted_disk_bytes = self.database_bytes()?;
+        self.writer.lock().compacted = Compacted { live_bytes, disk_bytes: self.database_bytes()? };
         Ok(Progress::Compacted)
     }
 

@@ -26,7 +26,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
-use compaction::Copying;
+use compaction::{Compacted, Copying};
 pub use compaction::{Progress, should_compact};
 use database::Database;
 use directory::Directory;
@@ -62,11 +62,13 @@ pub struct SledStore {
 }
 
 /// What a writer must keep up to date beside the database.
+#[derive(Default)]
 struct Writer {
     live: LiveBytes,
     copying: Option<Copying>,
-    /// Size of the disk just after the last compaction of this process.
-    compacted_disk_bytes: u64,
+    compacted: Compacted,
+    /// Live data when the need for a compaction was last checked.
+    checked_live_bytes: u64,
 }
 
 /// How the disk is used.
@@ -98,7 +100,7 @@ impl SledStore {
         let store = Arc::new(Self {
             config,
             upkeep: Mutex::new(()),
-            writer: Mutex::new(Writer { live: LiveBytes::default(), copying: None, compacted_disk_bytes: 0 }),
+            writer: Mutex::default(),
             current: RwLock::new(database),
             failed: Mutex::new(None),
             compactions: AtomicU64::new(0),

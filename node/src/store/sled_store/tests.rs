@@ -257,6 +257,34 @@ fn compaction_is_due_when_the_disk_holds_too_much() {
     assert!(should_compact(1_000, 0, 0, &config));
 }
 
+#[test]
+fn space_of_data_removed_during_or_after_a_compaction_comes_back_once_removals_end() {
+    for is_during in [true, false] {
+        let directory = tempfile::tempdir().unwrap();
+        let (store, mut model) = filled(directory.path());
+        let large = || (500..20_000).step_by(50);
+        large().for_each(|number| put(&store, &mut model, number, 1));
+        let check = || std::iter::repeat_with(|| store.upkeep().unwrap()).find(|it| *it != Progress::Working);
+        check();
+        store.begin_copy(&mut store.writer.lock()).unwrap();
+        if is_during {
+            (0..800).for_each(|_| assert_eq!(store.upkeep().unwrap(), Progress::Working));
+        } else {
+            assert_eq!(check(), Some(Progress::Compacted));
+        }
+        large().for_each(|number| remove(&store, &mut model, number));
+        if is_during {
+            assert_eq!(check(), Some(Progress::Compacted));
+        }
+        let before = store.disk_bytes().unwrap();
+        assert_eq!(check(), Some(Progress::Idle), "more may be about to go");
+        assert_eq!(check(), Some(Progress::Compacted));
+        assert!(store.disk_bytes().unwrap() < before / 3);
+        assert_eq!(check(), Some(Progress::Idle), "the same data is not copied again");
+        assert_same(&store, &model);
+    }
+}
+
 #[tokio::test]
 async fn upkeep_runs_in_the_background_and_ends_with_the_store() {
     let directory = tempfile::tempdir().unwrap();
