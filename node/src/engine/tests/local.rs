@@ -212,6 +212,10 @@ async fn a_change_that_needs_no_wait_is_made_at_once_and_any_other_is_left_alone
         now(1, &Command::Touch).is_some_and(|(done, block)| done.dot.is_none() && block.is_none()),
         "it has just been used"
     );
+    let expire = Command::touch(None, true);
+    assert!(now(1, &expire).is_some_and(|(_, block)| block.is_none()), "its deadline is the same");
+    let synced = ExecuteOptions { durability: Durability::Synced, ..ExecuteOptions::default() };
+    assert!(engine.execute_now(key(1), &expire, &synced).is_none(), "that deadline may not be synced yet");
     let nothing = Command::Update(Update::default());
     assert!(now(1, &nothing).is_none(), "what it found done may not be on the disk yet");
     run(&engine, 1, revoke()).await.unwrap();

@@ -124,8 +124,16 @@ impl Engine {
         }
         let attempt = shared.with(cell, |state| shared.commit(state, key, command, options, None));
         let Ok(Attempt::Done(committed, block)) = attempt else { return None };
-        // A command that finds its work done may rest on a write that is not yet durable. A touch does not.
-        if block.is_none() && !matches!(command, Command::Touch) {
+        // A command that finds its work done may rest on a write that is not yet durable. A plain touch does not, and
+        // for a touch with a time-out this is the condition under which `ensure_durable` does not wait.
+        let is_durable = || match command {
+            Command::Touch => true,
+            Command::Update(update) if update.touch => {
+                options.durability == Durability::Buffered && !cell.state.lock().is_unlogged(&key)
+            }
+            _ => false,
+        };
+        if block.is_none() && !is_durable() {
             return None;
         }
         shared.committed(partition, cell, command, &committed);
