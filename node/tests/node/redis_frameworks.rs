@@ -100,3 +100,25 @@ async fn spring_may_log_a_user_in_and_out_for_ever() {
         .await;
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_member_or_field_is_lost_for_its_name() {
+    const KEY: &str = "sess:with-members-of-any-name";
+    let (world, address) = (World::new(&[("eu", "eu-1")]), free_address());
+    let node = world.start(0, &listening(&address)).await;
+    let mut redis = Redis::connect(&address).await;
+    let reserved = ["redis.value", "redis.members", "redis.key"];
+    for name in reserved.into_iter().chain(["redis.set", "b", "ü", ""]) {
+        let document = format!(r#"{{"z":1.50,"{name}":[2],"a":null}}"#);
+        assert_eq!(redis.ask(&format!("SET {KEY} '{document}' EX 600")).await, "OK");
+        // The second one reads a message of the session, the first one its record.
+        for read in ["GET", "GETEX"] {
+            assert_eq!(redis.ask(&format!("{read} {KEY}")).await, document);
+        }
+    }
+    for name in reserved {
+        assert!(redis.ask(&format!("HSET cart a 1 {name} 2")).await.contains("cannot be names of fields"));
+        assert_eq!(redis.ask("EXISTS cart").await, "0");
+    }
+    node.stop().await;
+}

@@ -70,7 +70,8 @@ pub(crate) fn value(value: Value) -> pb::Value {
 
 /// Texts were checked when they were written.
 fn text(bytes: &Bytes) -> String {
-    String::from_utf8_lossy(bytes).into_owned()
+    // The strict check takes a word at a time, the lossy one a byte.
+    std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), str::to_owned)
 }
 
 pub(crate) fn auth(auth: AuthBlock) -> pb::AuthBlock {

@@ -8,14 +8,15 @@
 //! | a set | none: the members of the set `redis.set` |
 //! | the name of a key that `SCAN` is to give back | `redis.key`, in the first life or a later one |
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::value::Kind;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::document::{Members, join, split};
+use super::document::{Members, join, names, split};
 use super::recent::Seen;
 use super::rules::Rule;
 use crate::coordinator::{LiveRecord, SessionChanges};
@@ -27,6 +28,8 @@ pub(super) const VALUE: &str = "redis.value";
 const MEMBERS: &str = "redis.members";
 const SET: &str = "redis.set";
 const KEY: &str = "redis.key";
+/// No member of an object and no field of a hash becomes an attribute of such a name.
+const RESERVED: [&str; 3] = [VALUE, MEMBERS, KEY];
 /// More members are kept as one value: a session has at most 256 attributes by default.
 const MEMBERS_MAX: usize = 200;
 /// A longer name is no attribute's.
@@ -89,7 +92,7 @@ impl<'a> Content<'a> {
     pub(in crate::redis) fn value(&self) -> Option<Bytes> {
         match self {
             Self::Value(value) => Some(bytes_of(value)),
-            Self::Object(session) => Some(object(session).into()),
+            Self::Object(session) => Some(object(&order(session), json_members(session))),
             Self::Hash(_) | Self::Set(_) => None,
         }
     }
@@ -126,9 +129,20 @@ pub(super) fn without_name(session: &mut pb::Session) {
     session.attributes.remove(KEY);
 }
 
-/// The string that is one attribute of a session, if there is one.
+/// As [`Content::value`], straight from the record.
 pub(super) fn string(record: LiveRecord<'_>) -> Result<Option<Bytes>, DecodeError> {
-    attribute(record, VALUE)
+    let (mut whole, mut order, mut members) = (None, None, BTreeMap::new());
+    record.view.entries(record.attributes, |entry| match entry {
+        Entry::Attribute(VALUE, value) => whole = Some(value.shared().bytes),
+        Entry::Attribute(name, value) if value.kind == ValueKind::Json && name != KEY => {
+            match std::str::from_utf8(value.bytes) {
+                Ok(text) if name == MEMBERS => order = Some(names(text)),
+                text => members.extend(text.map(|text| (name, text))),
+            }
+        }
+        _ => {}
+    })?;
+    Ok(whole.or_else(|| Some(object(&order?, members))))
 }
 
 /// What puts a string in the place of another one: nothing else is removed for it. None if more is there.
@@ -148,12 +162,8 @@ pub(super) fn replaced(record: LiveRecord<'_>, value: &Bytes) -> Option<SessionC
 
 /// The name of a session's key, if it has kept it.
 pub(super) fn kept_name(record: LiveRecord<'_>) -> Result<Option<Bytes>, DecodeError> {
-    attribute(record, KEY)
-}
-
-fn attribute(record: LiveRecord<'_>, name: &str) -> Result<Option<Bytes>, DecodeError> {
     let mut found = None;
-    record.view.entries(&[name], |entry| {
+    record.view.entries(&[KEY], |entry| {
         if let Entry::Attribute(_, held) = entry {
             found = Some(held.shared().bytes);
         }
@@ -172,26 +182,17 @@ pub(in crate::redis) fn bytes_of(value: &pb::Value) -> Bytes {
 
 /// The object that the attributes of a session are: first the members in the order that was written last, then those
 /// that others have added at the same time.
-fn object(session: &pb::Session) -> String {
-    let member = |name: &str| match session.attributes.get(name).map(|value| &value.kind) {
-        Some(Some(Kind::Json(text))) => Some(text.as_str()),
-        _ => None,
-    };
-    let written = order(session);
-    let names: BTreeSet<&str> = written.iter().map(String::as_str).collect();
-    let others = session
-        .attributes
-        .keys()
-        .map(String::as_str)
-        .filter(|name| !names.contains(name) && *name != MEMBERS);
-    let all = written.iter().map(String::as_str).chain(others);
-    join(all.filter_map(|name| Some((name, member(name)?))))
+fn object<'a>(order: &[Cow<'_, str>], mut members: BTreeMap<&'a str, &'a str>) -> Bytes {
+    let mut ordered = Vec::with_capacity(members.len());
+    ordered.extend(order.iter().filter_map(|name| members.remove_entry(&**name)));
+    ordered.extend(members);
+    join(ordered.iter().copied()).into()
 }
 
-fn order(session: &pb::Session) -> Vec<String> {
+fn order(session: &pb::Session) -> Vec<Cow<'_, str>> {
     let order = session.attributes.get(MEMBERS).map(|value| &value.kind);
     let Some(Some(Kind::Json(text))) = order else { return Vec::new() };
-    serde_json::from_str(text).unwrap_or_default()
+    names(text)
 }
 
 /// What an edit changes of the session that is held; none is held where a new one is made. `seen` is what the request
@@ -207,6 +208,9 @@ pub(super) fn changes(
 ) -> Answer<pb::Changes> {
     match edit {
         Edit::Fields { set, remove } => {
+            if set.iter().any(|(name, _)| RESERVED.contains(&name.as_str())) {
+                return error("ERR redis.value, redis.members and redis.key cannot be names of fields");
+            }
             if let Some(held) = held {
                 Content::of(held).fields()?;
             }
@@ -248,7 +252,7 @@ fn set_changes(add: Vec<Bytes>, remove: Vec<Bytes>) -> pb::Changes {
 
 /// Whether all members can be attributes.
 fn fits(members: &Members<'_>) -> bool {
-    let is_name = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len()) && name != VALUE && name != MEMBERS;
+    let is_name = |name: &str| (1..=NAME_BYTES_MAX).contains(&name.len()) && !RESERVED.contains(&name);
     members.0.len() <= MEMBERS_MAX
         && members.0.iter().all(|(name, _)| is_name(name))
         && members.by_name().is_some()
@@ -276,13 +280,15 @@ fn whole(value: &Bytes, held: Option<&pb::Session>) -> pb::Changes {
 /// What the request has changed of what it had read; of all that is there if that is not known.
 fn member_changes(members: &Members<'_>, held: Option<&pb::Session>, seen: Option<&Seen>) -> pb::Changes {
     let new = members.by_name().unwrap_or_default();
+    // A member that the request has not changed is there only if the object is held in members.
+    let object = held.filter(|held| matches!(Content::of(held), Content::Object(_)));
     let read = match seen {
-        Some(Seen::Value { text: Some(text), .. }) => split(text),
+        Some(Seen::Value { text: Some(text), .. }) if object.is_some() => split(text).filter(fits),
         _ => None,
     };
     let there: BTreeMap<&str, &str> = match &read {
         Some(read) => read.by_name().unwrap_or_default(),
-        None => held.map(json_members).unwrap_or_default(),
+        None => object.map(json_members).unwrap_or_default(),
     };
     let is_new = |(name, value): &(&&str, &&str)| there.get(**name) != Some(*value);
     let mut set_attributes: BTreeMap<String, pb::Value> = new
@@ -293,18 +299,22 @@ fn member_changes(members: &Members<'_>, held: Option<&pb::Session>, seen: Optio
     let mut remove_attributes: Vec<String> =
         there.keys().filter(|name| !new.contains_key(*name)).map(|name| (*name).to_owned()).collect();
     if let Some(held) = held
-        && !held.attributes.contains_key(MEMBERS)
+        && object.is_none()
     {
         // It was a value or a hash.
-        remove_attributes =
-            held.attributes.keys().filter(|name| !new.contains_key(name.as_str())).cloned().collect();
+        remove_attributes = held
+            .attributes
+            .keys()
+            .filter(|name| *name != MEMBERS && !new.contains_key(name.as_str()))
+            .cloned()
+            .collect();
     }
     let names: Vec<&str> = members.0.iter().map(|(name, _)| &**name).collect();
-    let before = held.map(order).unwrap_or_default();
+    let before = object.map(order).unwrap_or_default();
     let stay = |name: &&str| !names.contains(name) && !remove_attributes.iter().any(|gone| gone == name);
-    let added: Vec<&str> = before.iter().map(String::as_str).filter(stay).collect();
-    let is_order_new = held.is_none_or(|held| !held.attributes.contains_key(MEMBERS))
-        || !before.iter().filter(|name| names.contains(&name.as_str())).eq(names.iter());
+    let added: Vec<&str> = before.iter().map(|name| &**name).filter(stay).collect();
+    let is_order_new =
+        object.is_none() || !before.iter().filter(|name| names.contains(&name.as_ref())).eq(names.iter());
     if is_order_new {
         let order = serde_json::Value::from_iter(names.into_iter().chain(added));
         set_attributes.insert(MEMBERS.to_owned(), json(order.to_string()));
@@ -378,6 +388,9 @@ mod tests {
         fn a_value_reads_back_as_it_was_written(
             values in prop::collection::vec(prop_oneof![
                 document().prop_map(|document| text(&document)),
+                // With members that stay the same, and names for which the object is kept whole.
+                prop::collection::vec(("[a-c]|[d-f]|[g-i]|(redis\\.(key|value|members))?", 0..2_u8), 0..5)
+                    .prop_map(|document| text(&document)),
                 prop::collection::vec(any::<u8>(), 0..9).prop_map(Bytes::from),
             ], 1..6),
             is_read in any::<bool>(),
@@ -422,6 +435,15 @@ mod tests {
             assert_eq!(write(&mut session, text.into(), Some(&read)), pb::Changes::default());
             assert_eq!(value(&session), "another");
         }
+    }
+
+    #[test]
+    fn an_object_replaces_a_whole_value_and_members_that_two_regions_wrote_at_once() {
+        let mut session = pb::Session::default();
+        write(&mut session, r#"{"a":1,"b":1}"#.into(), None);
+        session.attributes.extend(whole(&"of another region".into(), None).set_attributes);
+        write(&mut session, r#"{"a":1}"#.into(), None);
+        assert_eq!(value(&session), r#"{"a":1}"#);
     }
 
     #[test]

@@ -23,18 +23,35 @@ pub(super) fn split(text: &[u8]) -> Option<Members<'_>> {
 }
 
 /// An object of these members, without spaces, as browsers and Node.js write it.
-pub(super) fn join<'a>(members: impl Iterator<Item = (&'a str, &'a str)>) -> String {
-    let mut text = String::from("{");
+pub(super) fn join<'a>(members: impl Iterator<Item = (&'a str, &'a str)> + Clone) -> String {
+    let bytes: usize = members.clone().map(|(name, value)| name.len() + value.len() + r#""":,"#.len()).sum();
+    let mut text = String::with_capacity(bytes + 1);
+    text.push('{');
     for (name, value) in members {
         if text.len() > 1 {
             text.push(',');
         }
-        text.push_str(&serde_json::Value::from(name).to_string());
+        // RFC 8259, section 7: these characters alone must be escaped.
+        if name.bytes().any(|byte| matches!(byte, ..0x20 | b'"' | b'\\')) {
+            text.push_str(&serde_json::Value::from(name).to_string());
+        } else {
+            text.extend(["\"", name, "\""]);
+        }
         text.push(':');
         text.push_str(value);
     }
     text.push('}');
     text
+}
+
+/// The name of a member, which is copied only if it has an escape.
+#[derive(Deserialize)]
+struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
+
+/// The names in a JSON array; none in any other text.
+pub(super) fn names(array: &str) -> Vec<Cow<'_, str>> {
+    let names: Vec<Name<'_>> = serde_json::from_str(array).unwrap_or_default();
+    names.into_iter().map(|name| name.0).collect()
 }
 
 impl Members<'_> {
@@ -57,8 +74,8 @@ impl<'de: 'a, 'a> Deserialize<'de> for Members<'a> {
 
             fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
                 let mut members = Vec::new();
-                while let Some((name, value)) = map.next_entry::<String, &'de RawValue>()? {
-                    members.push((Cow::Owned(name), value.get()));
+                while let Some((name, value)) = map.next_entry::<Name<'de>, &'de RawValue>()? {
+                    members.push((name.0, value.get()));
                 }
                 Ok(members)
             }
@@ -86,5 +103,13 @@ mod tests {
         }
         assert!(split(b"{\"a\":\"\xff\"}").is_none());
         assert!(split(br#"{"a":1,"a":2}"#).unwrap().by_name().is_none());
+    }
+
+    #[test]
+    fn a_name_is_written_and_read_as_json_has_it() {
+        for name in ('\0'..='\u{ff}').map(|character| format!("a{character}")) {
+            assert_eq!(join([(&*name, "1")].into_iter()), serde_json::json!({ &name: 1 }).to_string());
+            assert_eq!(names(&serde_json::json!([name]).to_string()), [name]);
+        }
     }
 }

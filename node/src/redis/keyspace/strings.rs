@@ -1,5 +1,5 @@
-//! Strings that are one attribute of a first life, in memory: most keys are such. They are read and replaced without
-//! making a message of their session.
+//! Strings of a first life, in memory: most keys are such. They are read without making a message of their session, and
+//! so replaced if they are one attribute.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
