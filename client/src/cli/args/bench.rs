@@ -116,7 +116,7 @@ pub(crate) enum Part {
     Writes,
     /// Synced against buffered writes.
     Synced,
-    /// Reads and writes of 640 callers beside Redis, if `redis-server` and `redis-benchmark` are installed.
+    /// Reads and writes of 640 callers, and of Redis clients, beside Redis, if `redis-server` and `redis-benchmark` are installed.
     Redis,
     /// Reads, writes and touches as the options say.
     Mix,

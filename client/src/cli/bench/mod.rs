@@ -1,5 +1,6 @@
 //! `sojourn bench`: how fast, at what cost, beside a bare tonic server.
 
+mod affinity;
 mod against;
 mod bed;
 pub(crate) mod echo;
@@ -17,7 +18,7 @@ use std::path::Path;
 use self::against::Earlier;
 use self::bed::Bed;
 use self::parts::{
-    beyond_memory, footprint, growth, guards, life, loads, memory, regions, replicas, turnover,
+    beyond_memory, footprint, growth, guards, life, loads, memory, redis_clients, regions, replicas, turnover,
 };
 use self::progress::Progress;
 use self::report::Report;
@@ -70,6 +71,10 @@ async fn measure(data: Option<&Path>, args: &BenchArgs, output: &Output) -> Resu
         };
         report.part(&progress, "what happens between regions", measured).await;
         far_bed = Some(bed);
+    }
+    if args.wants(&[Part::Redis]) {
+        let part = "Redis clients at a node, and at Redis";
+        report.part(&progress, part, async |report| redis_clients::run(args, report).await).await;
     }
     if args.wants(&[Part::Footprint]) {
         let part = "memory of the process, and that of Redis";

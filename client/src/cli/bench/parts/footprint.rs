@@ -12,7 +12,7 @@ use crate::cli::error::CliError;
 
 const SESSIONS_MIN: u32 = 100_000;
 /// No session is evicted.
-const CACHE_BYTES: u64 = 1 << 40;
+pub(super) const CACHE_BYTES: u64 = 1 << 40;
 
 /// Measures the whole of both processes, which have nothing else to keep.
 pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {

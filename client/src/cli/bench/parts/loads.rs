@@ -204,15 +204,6 @@ impl<'a> Loads<'a> {
             ("read", Mix::READS, reads, "HGETALL", "≤ 0.9"),
             ("buffered write", Mix::WRITES, writes, "HSET", "≤ 2.5"),
         ];
-        if let Some(port) = self.bed.redis_port() {
-            for (pipelined, aims) in [(1, ["≥ 1", "≥ 1"]), (16, ["≥ 1.1", "≥ 1.3"])] {
-                for (rates, aim) in redis.rates(&port.to_string(), pipelined).await?.into_iter().zip(aims) {
-                    let figure =
-                        format!("{} of a Redis client, {pipelined} at once: rate / Redis", rates.command);
-                    report.figure(&figure, rates.own / rates.redis, "", aim);
-                }
-            }
-        }
         drop(redis);
         for (name, mix, [redis_us, plain_us], command, target) in parts {
             let load = Load { callers: REDIS_CALLERS, ..self.load(mix) };

@@ -9,6 +9,7 @@ pub(crate) mod loads;
 pub(crate) mod memory;
 mod picture;
 mod redis;
+pub(crate) mod redis_clients;
 pub(crate) mod regions;
 pub(crate) mod replicas;
 mod scrape;

@@ -27,21 +27,8 @@ pub(super) struct Redis {
     /// How `redis-benchmark` reaches it over TLS.
     tls: Vec<String>,
     /// The same without TLS.
-    plain: Vec<String>,
+    pub(super) plain: Vec<String>,
     _folder: TempDir,
-}
-
-/// Values as session libraries write them, at the Redis port of a node and at Redis.
-const VALUE_BYTES: usize = 512;
-const VALUE_KEY: &str = "sess:of-a-browser-number-__rand_int__";
-const VALUES: u32 = 10_000;
-const FEW_CALLS: u32 = 100_000;
-
-/// Calls a second of one command.
-pub(super) struct Rates {
-    pub(super) command: &'static str,
-    pub(super) redis: f64,
-    pub(super) own: f64,
 }
 
 /// How Redis is reached.
@@ -120,21 +107,6 @@ impl Redis {
         self.measure(over, sessions, &["HSET".to_owned(), key(), content.field(0), value(content)]).await
     }
 
-    /// Calls a second of each protocol's own commands, with so many of a caller under way.
-    pub(super) async fn rates(&self, own_port: &str, pipelined: u32) -> Result<Vec<Rates>, CliError> {
-        let value = "a".repeat(VALUE_BYTES);
-        let calls = if pipelined == 1 { FEW_CALLS } else { 4 * FEW_CALLS };
-        let mut rates = Vec::new();
-        for (command, rest) in [("SET", vec![value.as_str(), "EX", "600"]), ("GET", Vec::new())] {
-            let call: Vec<String> = [command, VALUE_KEY].into_iter().chain(rest).map(str::to_owned).collect();
-            let rate = async |reach: &[String]| benchmark(reach, pipelined, VALUES, calls, &call).await;
-            let (redis, own) =
-                (rate(&self.plain).await?, rate(&["-p".to_owned(), own_port.to_owned()]).await?);
-            rates.push(Rates { command, redis, own });
-        }
-        Ok(rates)
-    }
-
     async fn measure(&self, over: Over, sessions: u32, call: &[String]) -> Result<f64, CliError> {
         let before = self.cpu_us()?;
         self.run(over, sessions, CALLS, call).await?;
@@ -153,7 +125,7 @@ impl Redis {
 }
 
 /// Makes calls with `redis-benchmark`, and tells how many a second.
-async fn benchmark(
+pub(super) async fn benchmark(
     reach: &[String],
     pipelined: u32,
     sessions: u32,
