@@ -388,9 +388,6 @@ mod tests {
         fn a_value_reads_back_as_it_was_written(
             values in prop::collection::vec(prop_oneof![
                 document().prop_map(|document| text(&document)),
-                // With members that stay the same, and names for which the object is kept whole.
-                prop::collection::vec(("[a-c]|[d-f]|[g-i]|(redis\\.(key|value|members))?", 0..2_u8), 0..5)
-                    .prop_map(|document| text(&document)),
                 prop::collection::vec(any::<u8>(), 0..9).prop_map(Bytes::from),
             ], 1..6),
             is_read in any::<bool>(),
@@ -444,6 +441,28 @@ mod tests {
         session.attributes.extend(whole(&"of another region".into(), None).set_attributes);
         write(&mut session, r#"{"a":1}"#.into(), None);
         assert_eq!(value(&session), r#"{"a":1}"#);
+    }
+
+    #[test]
+    fn unchanged_members_stay_when_an_object_goes_from_whole_to_members_or_back() {
+        let with = |names: &[&str]| {
+            text(&["kept"].iter().chain(names).map(|name| ((*name).to_owned(), 1)).collect())
+        };
+        let (long, many) =
+            ("n".repeat(NAME_BYTES_MAX + 1), Vec::from_iter((0..MEMBERS_MAX).map(|it| it.to_string())));
+        let mut documents =
+            ["fit", "", "kept", &long, VALUE, MEMBERS, KEY].map(|name| with(&[name])).to_vec();
+        documents.push(with(&Vec::from_iter(many.iter().map(String::as_str))));
+        for first in &documents {
+            for second in &documents {
+                let mut session = pb::Session::default();
+                write(&mut session, first.clone(), None);
+                let read = seen(&session);
+                write(&mut session, second.clone(), Some(&read));
+                without_name(&mut session);
+                assert_eq!(value(&session), second);
+            }
+        }
     }
 
     #[test]
