@@ -24,6 +24,8 @@ use crate::cli::host;
 const REMOVAL_MARGIN_MS: u64 = 5_000;
 const SWEEP_INTERVAL_MS: u64 = 60_000;
 const LOOK: Duration = Duration::from_secs(1);
+/// Longer than a checkpoint and the two checks after which a compaction begins.
+const SETTLED_LOOKS: usize = 40;
 const LOAD_S: u64 = 20;
 /// Calls that make sessions at the same time.
 const CALLERS: usize = 256;
@@ -74,6 +76,8 @@ pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Repo
     report.figure(&figure, restarting.elapsed().as_secs_f64(), "s", "");
     progress.step("waiting until all have expired");
     watch.until_expired(count).await?;
+    progress.step("waiting until the disk has given space back");
+    watch.until_settled().await;
     watch.tell(count, content, report);
     if let Some(path) = &args.picture {
         write(path, &picture::draw(&format!("{count} sessions, one node"), &watch.samples, &watch.phases))?;
@@ -112,6 +116,19 @@ impl Watch<'_> {
             if self.bed.sessions(self.client).await? <= users as u64 {
                 return Ok(());
             }
+        }
+    }
+
+    /// The compaction that follows an expiry belongs to the peak of the disk.
+    async fn until_settled(&mut self) {
+        self.phases.push(Phase { name: "compact", begun_s: self.begun.elapsed().as_secs_f64() });
+        let (mut before_mib, mut unchanged) = (None, 0);
+        while unchanged < SETTLED_LOOKS {
+            tokio::time::sleep(LOOK).await;
+            self.sample().await;
+            let disk_mib = self.samples.last().map(|sample| sample.disk_bytes >> 20);
+            unchanged = if disk_mib == before_mib { unchanged + 1 } else { 0 };
+            before_mib = disk_mib;
         }
     }
 
