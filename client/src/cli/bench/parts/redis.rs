@@ -143,12 +143,15 @@ pub(super) async fn benchmark(
         .output();
     let output = run.await.map_err(|error| CliError::io("cannot run redis-benchmark", error))?;
     let told = String::from_utf8_lossy(&output.stdout);
-    // The last line is `"the command","its rate",…`.
-    let rate = told.lines().last().and_then(|line| line.split("\",\"").nth(1)?.parse().ok());
-    rate.filter(|_| output.status.success()).ok_or_else(|| {
+    rate(&told).filter(|_| output.status.success()).ok_or_else(|| {
         let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
         CliError::Failed(format!("redis-benchmark failed: {said}"))
     })
+}
+
+/// The last line is `"the command","its rate",…`. Quotes within the command are not escaped.
+fn rate(csv: &str) -> Option<f64> {
+    csv.lines().last()?.split("\",\"").find_map(|field| field.parse().ok())
 }
 
 /// `redis-benchmark` puts the number of a session in its place.
@@ -158,4 +161,16 @@ fn key() -> String {
 
 fn value(content: Content) -> String {
     "a".repeat(content.value_bytes as usize)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_rate_is_found_behind_a_command_with_quotes() {
+        assert_eq!(rate(r#""GET k","1250.50","0.3","0.1""#), Some(1250.5));
+        assert_eq!(rate(r#""SET k {"a":"7","b":"c"} EX 9","1250.50","0.3","0.1""#), Some(1250.5));
+        assert_eq!(rate(r#""test","rps","avg_latency_ms""#), None);
+    }
 }
