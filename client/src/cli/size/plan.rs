@@ -4,13 +4,13 @@
 pub(super) const REPLICAS: u64 = 3;
 
 /// CPU time of a node for a read.
-const READ_US: f64 = 12.3;
+const READ_US: f64 = 9.7;
 
 /// CPU time of the node that takes a write.
-const WRITE_US: f64 = 23.5;
+const WRITE_US: f64 = 14.5;
 
 /// CPU time of each other replica that applies it.
-const APPLY_US: f64 = 40.8;
+const APPLY_US: f64 = 9.1;
 
 /// What a session takes in memory beyond its names and values.
 const SESSION_MEMORY_BYTES: u64 = 189;
