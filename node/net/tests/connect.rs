@@ -51,7 +51,10 @@ async fn silent_addresses_do_not_keep_from_the_one_that_answers() {
 
 #[tokio::test]
 async fn an_address_that_refuses_is_passed_over_at_once_and_told_if_all_fail() {
-    let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    // Bound without listening: it refuses connections, and no listener gets its port.
+    let bound = TcpSocket::new_v4().unwrap();
+    bound.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let closed = bound.local_addr().unwrap();
     let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = node.local_addr().unwrap();
     assert_eq!(in_time(vec![closed, address]).await.unwrap().peer_addr().unwrap(), address);
