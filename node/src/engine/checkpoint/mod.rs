@@ -27,6 +27,11 @@ const INTERVALS_MAX: u32 = 12;
 /// long for a byte as the log does.
 const LOGGED_TIMES: u64 = 4;
 
+/// A checkpoint takes the partitions in about so many groups, each for one sync of the log. A record that changes between
+/// being taken and being written is in memory twice, and leaves a gap there.
+const GROUPS: usize = 32;
+const GROUP_BYTES_MIN: usize = 4 << 20;
+
 /// When the last checkpoint was, counted by what was written to the log since the start.
 #[derive(Default)]
 pub(super) struct Pace {
@@ -66,20 +71,14 @@ impl Shared {
     pub(super) async fn checkpoint(self: &Arc<Self>) -> Result<(), EngineError> {
         let _one_at_a_time = self.checkpoint_gate.lock().await;
         tracing::debug!("a checkpoint begins");
-        let now = self.env.clock.monotonic();
-        let partitions = (0..).map(Partition).zip(&self.cells);
-        let begin = |(partition, cell)| {
-            let start = |state: &mut PartitionState| state.start_checkpoint(now, self.config.base_bytes_min);
-            Some((partition, cell, self.with(cell, start)?))
-        };
-        let begun: Vec<(Partition, &Cell, Snapshot)> = partitions.filter_map(begin).collect();
-        if !begun.is_empty() {
+        let group_bytes = (self.dirty_bytes.load(Ordering::Relaxed) / GROUPS).max(GROUP_BYTES_MIN);
+        let (mut partitions, mut written) = ((0..).map(Partition).zip(&self.cells), Vec::new());
+        while let Some(begun) = self.begin_group(&mut partitions, group_bytes) {
             // The log first. If a crash kept records without their log entries, this node could not send these
             // writes to peers one by one. The two lie apart, so only a sync keeps them in order.
             if let Some(block) = self.log.newest() {
                 self.log.synced(block).await?;
             }
-            let mut written = Vec::with_capacity(begun.len());
             for (partition, cell, snapshot) in begun {
                 let deltas = self.on_disk(move |shared| shared.write(partition, snapshot)).await?;
                 assert!(deltas.is_right, "a record and its delta are not the session");
@@ -87,6 +86,8 @@ impl Shared {
                 self.checkpointed.notify_waiters();
                 written.push(cell);
             }
+        }
+        if !written.is_empty() {
             // The sync of the log does not cover these writes: states merged from peers are in no
             // log block.
             self.on_disk(|shared| shared.store.sync()).await?;
@@ -94,6 +95,27 @@ impl Shared {
             self.checkpointed.notify_waiters();
         }
         self.truncate_log().await
+    }
+
+    /// Takes the changes of the next partitions, until they have so many bytes. None if no partition is left that has any.
+    fn begin_group<'c>(
+        &self,
+        partitions: impl Iterator<Item = (Partition, &'c Cell)>,
+        group_bytes: usize,
+    ) -> Option<Vec<(Partition, &'c Cell, Snapshot)>> {
+        let (now, mut begun, mut bytes) = (self.env.clock.monotonic(), Vec::new(), 0);
+        for (partition, cell) in partitions {
+            let snapshot = self.with(cell, |state| {
+                bytes += state.bytes().1;
+                state.start_checkpoint(now, self.config.base_bytes_min)
+            });
+            let Some(snapshot) = snapshot else { continue };
+            begun.push((partition, cell, snapshot));
+            if bytes >= group_bytes {
+                break;
+            }
+        }
+        (!begun.is_empty()).then_some(begun)
     }
 
     /// Drops the oldest log blocks if the log is too large, but none that a start would need.

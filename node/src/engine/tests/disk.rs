@@ -558,3 +558,22 @@ async fn a_checkpoint_begins_before_writers_have_to_wait_for_one() {
     };
     tokio::time::timeout(Duration::from_secs(10), written).await.unwrap();
 }
+
+#[tokio::test]
+async fn a_checkpoint_of_many_bytes_writes_each_group_of_partitions() {
+    let node = Node::new(1);
+    let engine = node.open();
+    let value = "v".repeat(60_000);
+    for number in 0..=u8::MAX {
+        engine.execute(key(number), create(), &ExecuteOptions::default()).await.unwrap();
+        run(&engine, number, set("large", &value)).await.unwrap();
+    }
+    engine.persist().await.unwrap();
+    assert!(engine.shared.cells.iter().all(|cell| cell.state.lock().needed_block().is_none()));
+    let before = [Partition(0), Partition(1)].map(|partition| (partition, engine.digest(partition)));
+    let engine = node.crash(engine);
+    for (partition, digest) in before {
+        assert!(digest.records > 100, "each partition is a group of its own");
+        assert_eq!(recomputed(&engine, partition).await, digest);
+    }
+}
