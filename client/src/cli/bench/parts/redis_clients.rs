@@ -39,14 +39,20 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
         let servers = [&["-p".to_owned(), port.to_string()], &redis.plain[..]];
         affinity::on(Cores::Others, rates(servers, report)).await?;
         let set = ["SET", KEY, &"a".repeat(VALUE_BYTES), "EX", TTL_S].map(str::to_owned);
-        for server in servers {
-            // Keys are drawn: five times as many calls make more than 99 % of them.
-            benchmark(server, PIPELINED, MANY_KEYS, 5 * MANY_KEYS, &set).await?;
-        }
-        tokio::time::sleep(3 * CHECKPOINT).await;
-        if let Some((own, redis)) = bed.process_bytes().await.zip(redis.process_bytes()) {
+        let filled = async |keys: u32| {
+            for server in servers {
+                // Keys are drawn: five times as many calls make more than 99 % of them.
+                benchmark(server, PIPELINED, keys, 5 * keys, &set).await?;
+            }
+            tokio::time::sleep(3 * CHECKPOINT).await;
+            let bytes = bed.process_bytes().await.zip(redis.process_bytes());
+            Ok::<_, CliError>(bytes.map(|(own, redis)| (own as f64, redis as f64)))
+        };
+        if let Some((first, second)) = filled(MANY_KEYS).await?.zip(filled(2 * MANY_KEYS).await?) {
             let figure = format!("{} keys of Redis clients: whole process / Redis", MANY_KEYS + KEYS);
-            report.figure(&figure, own as f64 / redis as f64, "", "≤ 1");
+            report.figure(&figure, first.0 / first.1, "", "≤ 1");
+            let figure = format!("{MANY_KEYS} keys more: growth of the process / Redis");
+            report.figure(&figure, (second.0 - first.0) / (second.1 - first.1), "", "≤ 1");
         }
     }
     bed.stop().await
