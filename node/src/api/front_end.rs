@@ -13,8 +13,7 @@ use super::convert;
 use super::handler::{Handler, Hop};
 use super::status::Failure;
 use crate::access::Caller;
-use crate::coordinator::{Deadline, LiveRecord, ReceiptWait, SessionChanges, WriteOptions};
-use crate::engine::{Command, Durability, Update};
+use crate::coordinator::{Burst, Deadline, LiveRecord, ReceiptWait, Target, WriteOptions};
 use crate::replication::Broadcast;
 use crate::session::{DecodeError, Key, Partition, SessionView};
 use crate::telemetry::{Counters, Method};
@@ -65,42 +64,24 @@ impl Calls {
     /// None: [`Self::make`] the call.
     #[must_use]
     pub fn read_now(&self, namespace: &str, session_id: &str) -> Option<(pb::Session, u64)> {
-        self.show_now(namespace, session_id, |record| {
+        let session = |record: LiveRecord<'_>| {
             let now_ms = record.now_ms;
             Ok((convert::session(record.session()?), now_ms))
-        })
-    }
-
-    /// What `show` takes from a live session, if that needs no wait. None: [`Self::make`] the call.
-    pub(crate) fn show_now<T>(
-        &self,
-        namespace: &str,
-        session_id: &str,
-        show: impl FnOnce(LiveRecord<'_>) -> Result<T, DecodeError>,
-    ) -> Option<T> {
+        };
         let handler = &self.handler;
         let show =
-            || handler.coordinator.show_now(namespace, handler.target_here(namespace, session_id)?, show);
+            || handler.coordinator.show_now(namespace, handler.target_here(namespace, session_id)?, session);
         handler.attempt(Method::Get, show, |_| None)
     }
 
-    /// Makes the changes that are found for a live session, if that needs no wait, and sets its idle time-out to the
-    /// second. False: [`Self::make`] the call.
-    pub(crate) fn change_now(
-        &self,
-        namespace: &str,
-        session_id: &str,
-        idle_timeout_ms: Option<u64>,
-        changes: impl FnOnce(LiveRecord<'_>) -> Option<SessionChanges>,
-    ) -> bool {
-        let command = |record: LiveRecord<'_>| {
-            let changes = changes(record)?.changes;
-            let exact_deadline = idle_timeout_ms.is_some();
-            Some(Command::Update(Update { changes, idle_timeout_ms, exact_deadline, ..Update::default() }))
-        };
-        let options = (None, Durability::Buffered);
-        let change = || self.handler.change_now(namespace, session_id, options, command);
-        self.handler.attempt(Method::Update, change, |_| None).is_some()
+    /// For calls that have arrived together. None: [`Self::make`] each.
+    pub(crate) fn burst(&self, namespace: &str) -> Option<Burst<'_>> {
+        self.handler.coordinator.burst(namespace)
+    }
+
+    /// Where the session of a well-formed first id is, if it began with the current secret of ids.
+    pub(crate) fn locate(&self, namespace: &str, first_id: &str) -> Target {
+        self.handler.locate(namespace, first_id)
     }
 
     /// Tells all other nodes of the cluster, as far as they are linked. Nobody keeps it.

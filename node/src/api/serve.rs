@@ -45,7 +45,7 @@ impl Handler {
         if request.return_session {
             return None;
         }
-        let command = |_: LiveRecord<'_>| {
+        let command = || {
             let (touch, idle_timeout_ms) = (request.touch, request.idle_timeout_ms);
             if changes_nothing(request) {
                 return None;
@@ -69,24 +69,23 @@ impl Handler {
         request: &pb::TouchRequest,
         most: Durability,
     ) -> Option<(Reply, Option<u64>)> {
-        let command =
-            |_: LiveRecord<'_>| Some(Command::touch(request.idle_timeout_ms, request.exact_deadline));
+        let command = || Some(Command::touch(request.idle_timeout_ms, request.exact_deadline));
         let options = (request.options.as_ref(), most);
         let (_, written) = self.change_now(&request.namespace, &request.session_id, options, command)?;
         Some((Reply::Touch(self.touched(&written)), written.unsynced))
     }
 
     /// A change of a live session that this node has in memory.
-    pub(super) fn change_now(
+    fn change_now(
         &self,
         namespace: &str,
         id: &str,
         (options, most): (Option<&pb::WriteOptions>, Durability),
-        command: impl FnOnce(LiveRecord<'_>) -> Option<Command>,
+        command: impl FnOnce() -> Option<Command>,
     ) -> Option<(Target, Written)> {
         let target = self.target_here(namespace, id)?;
         let options = convert::write_options(options.cloned()).ok()?;
-        Some((target, self.coordinator.change_record_now(namespace, (&options, most), target, command)?))
+        Some((target, self.coordinator.change_now(namespace, (&options, most), target, command)?))
     }
 
     pub(super) async fn serve(

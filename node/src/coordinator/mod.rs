@@ -5,6 +5,7 @@
 //! call's level asks for. It reaches them through [`Replicas`] alone, so the simulator runs it as shipped.
 
 mod admission;
+mod burst;
 mod causal_token;
 mod change;
 mod change_now;
@@ -34,6 +35,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use burst::Burst;
 pub use causal_token::CausalToken;
 pub use change::{CreateSession, SessionChanges, TouchSession, UpdateSession};
 pub use checks::{check_namespace, check_principal, check_reason};

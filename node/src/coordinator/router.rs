@@ -1,6 +1,9 @@
 //! Where a session's partition is served.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 
 use crate::membership::{Membership, MembershipWatch, NodeState};
 use crate::session::{Partition, ReplicaId};
@@ -19,13 +22,25 @@ pub struct Router {
     membership: MembershipWatch,
     own: ReplicaId,
     region: String,
+    /// With the membership that it was worked out from.
+    served: RwLock<Option<(Arc<Membership>, Served)>>,
+}
+
+/// By partition, whether this node serves it.
+#[derive(Clone)]
+pub(super) struct Served(Arc<[bool]>);
+
+impl Served {
+    pub(super) fn contains(&self, partition: Partition) -> bool {
+        self.0.get(usize::from(partition.0)) == Some(&true)
+    }
 }
 
 impl Router {
     /// Follows `membership`, as the node `own` of a region.
     #[must_use]
     pub fn new(membership: MembershipWatch, own: ReplicaId, region: String) -> Self {
-        Self { membership, own, region }
+        Self { membership, own, region, served: RwLock::default() }
     }
 
     /// This node.
@@ -68,9 +83,20 @@ impl Router {
     /// Whether this node serves a partition.
     #[must_use]
     pub fn is_here(&self, partition: Partition) -> bool {
+        self.served().contains(partition)
+    }
+
+    /// What this node serves by the layout of the moment.
+    pub(super) fn served(&self) -> Served {
         let membership = self.membership.borrow();
-        let regions = membership.layout.read_replicas(partition);
-        regions.and_then(|regions| regions.get(&self.region)).is_some_and(|local| local.contains(&self.own))
+        if let Some((of, served)) = &*self.served.read()
+            && Arc::ptr_eq(of, &membership)
+        {
+            return served.clone();
+        }
+        let all = (0..=u16::MAX).map_while(|partition| membership.layout.read_replicas(Partition(partition)));
+        let own = all.map(|regions| regions.get(&self.region).is_some_and(|local| local.contains(&self.own)));
+        self.served.write().insert((Arc::clone(&membership), Served(own.collect()))).1.clone()
     }
 
     /// Whether this node serves any partition of sessions.
@@ -98,7 +124,7 @@ impl Router {
 
     /// The membership of the moment.
     #[must_use]
-    pub fn membership(&self) -> std::sync::Arc<Membership> {
+    pub fn membership(&self) -> Arc<Membership> {
         self.membership.borrow().clone()
     }
 

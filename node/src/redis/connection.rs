@@ -1,15 +1,18 @@
 //! One client: what it has said of itself, and its commands in their order.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
 use super::channels::{Channels, Subscriber};
-use super::commands::Queue;
+use super::commands::{Next, Queue};
 use super::error::{Answer, error};
 use super::keyspace::Keyspace;
 use super::protocol::{Limits, Reader, Reply, Version};
@@ -17,14 +20,13 @@ use super::script::Scripts;
 use crate::env;
 
 /// What a client may send that has not logged in yet, as with Redis.
-const BEFORE_LOGIN: Limits = Limits { parts_max: 10, bytes_max: 16 << 10 };
+const BEFORE_LOGIN: Limits = Limits { parts_max: 10, bytes_max: 16 << 10, commands_max: 1 };
 /// Who a client is that has not said so.
 const DEFAULT_USER: &str = "default";
 /// How long a client may take to log in, and to read a reply.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Replies are sent once so many bytes wait.
-const SEND_BYTES: usize = 64 << 10;
-const RECEIVE_BYTES: usize = 16 << 10;
+pub(super) const SEND_BYTES: usize = 64 << 10;
 
 /// What all connections of a node have in common.
 pub(super) struct Shared {
@@ -108,25 +110,27 @@ impl Connection {
     }
 
     async fn converse(&mut self, stream: &mut Box<dyn env::Connection>, stopping: CancellationToken) {
-        let (mut reader, mut input, mut output) = (Reader::default(), BytesMut::new(), BytesMut::new());
+        let (mut reader, mut output) = (Reader::default(), Vec::new());
         // Of this connection alone: to ask the common token takes a lock that all connections share.
-        let mut stopped = std::pin::pin!(stopping.child_token().cancelled_owned());
+        let mut stopped = pin!(stopping.child_token().cancelled_owned());
         while !self.is_over {
             let limits = if self.is_admitted() { self.shared.limits } else { BEFORE_LOGIN };
-            match reader.next(&mut input, limits) {
-                Ok(Some(command)) => {
-                    self.execute(&command, &mut output).await;
-                    if output.len() >= SEND_BYTES && !send(stream, &mut output).await {
-                        return;
-                    }
-                }
-                Ok(None) => {
+            if output.len() >= SEND_BYTES && !send(stream, &mut output).await {
+                return;
+            }
+            match reader.fill(limits) {
+                Ok(true) => match self.execute_burst(&mut reader, &mut output) {
+                    Next::Burst => {}
+                    Next::Execute => self.execute(&reader.take(), &mut output).await,
+                    Next::Finish => self.finish(&reader.take(), &mut output).await,
+                },
+                Ok(false) => {
                     if !send(stream, &mut output).await {
                         return;
                     }
-                    input.reserve(RECEIVE_BYTES);
+                    let receive = poll_fn(|cx| reader.receive(|input| pin!(stream.read_buf(input)).poll(cx)));
                     let received = tokio::select! {
-                        received = stream.read_buf(&mut input) => received,
+                        received = receive => received,
                         message = next_message(&mut self.subscriber) => match message {
                             Some(message) => {
                                 message.write(self.version, &mut output);
@@ -160,15 +164,18 @@ async fn next_message(subscriber: &mut Option<Subscriber>) -> Option<Reply> {
 }
 
 /// Sends what waits. False if the client does not take it.
-async fn send(stream: &mut Box<dyn env::Connection>, output: &mut BytesMut) -> bool {
+async fn send(stream: &mut Box<dyn env::Connection>, output: &mut Vec<u8>) -> bool {
     if output.is_empty() {
         return true;
     }
-    let sent = async {
-        stream.write_all(output).await?;
+    let output = std::mem::take(output);
+    let mut sent = pin!(async {
+        stream.write_all(&output).await?;
         stream.flush().await
-    };
-    let sent = tokio::time::timeout(PATIENCE, sent).await;
-    output.clear();
-    matches!(sent, Ok(Ok(())))
+    });
+    // Most replies leave at once, and need no timer.
+    match futures::poll!(&mut sent) {
+        Poll::Ready(sent) => sent.is_ok(),
+        Poll::Pending => matches!(tokio::time::timeout(PATIENCE, sent).await, Ok(Ok(()))),
+    }
 }

@@ -25,7 +25,7 @@ const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 const EXPIRY_LOOK: Duration = Duration::from_millis(100);
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 /// A session has at most a megabyte; the rest is for `MSET`.
-const COMMAND: Limits = Limits { parts_max: 64 << 10, bytes_max: 8 << 20 };
+const COMMAND: Limits = Limits { parts_max: 64 << 10, bytes_max: 8 << 20, commands_max: 64 };
 
 /// What the server is built on.
 pub struct RedisParts<'a> {

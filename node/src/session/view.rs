@@ -1,7 +1,8 @@
 //! Reads an encoded session in place, without building its CRDTs: the path of every read.
 
 use std::fmt;
-use std::sync::Arc;
+use std::ops::Range;
+use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
 
@@ -15,10 +16,21 @@ use super::{
 
 /// The head of an encoded session: enough to tell whether it may be served.
 pub struct SessionView<'a> {
-    head: Head<'a>,
-    rest: Decoder<'a>,
-    sections: u8,
-    last_seen_ms: u64,
+    pub(super) head: Head<'a>,
+    /// Stands at the login, or where that would be.
+    pub(super) rest: Decoder<'a>,
+    pub(super) sections: u8,
+    pub(super) last_seen_ms: u64,
+    /// Where the record has its last use.
+    pub(super) last_seen: Range<usize>,
+    extras: Option<Box<Extras>>,
+}
+
+static NO_EXTRAS: LazyLock<Extras> = LazyLock::new(Extras::default);
+
+/// The parts of a head that many sessions lack. Without them a view is quick to make and to move.
+#[derive(Default)]
+struct Extras {
     idle_timeout_ms: Register<u64>,
     lapsed: Option<Stamp>,
     ids: Register<Rotation>,
@@ -65,6 +77,18 @@ impl fmt::Debug for SessionView<'_> {
     }
 }
 
+impl Extras {
+    fn read(rest: &mut Decoder<'_>, sections: u8, is_revoked: bool) -> Result<Box<Self>, DecodeError> {
+        Ok(Box::new(Self {
+            revocation: is_revoked.then(|| rest.revocation()).transpose()?,
+            lapsed: rest.lapse(sections)?,
+            ids: rest.ids(sections)?,
+            replays: rest.replays(sections)?,
+            idle_timeout_ms: rest.idle_timeout_ms(sections)?,
+        }))
+    }
+}
+
 impl<'a> SessionView<'a> {
     /// Reads the head of a record.
     ///
@@ -75,20 +99,19 @@ impl<'a> SessionView<'a> {
         let mut reader = Reader::new(record, limits.items_max);
         let (head, origins) = codec::read_head(&mut reader)?;
         let mut rest = Decoder { reader, origins, created_ms: head.created.wall_ms() };
-        let (mut sections, mut last_seen_ms, mut lapsed, mut revocation) = (0, 0, None, None);
-        let (mut ids, mut replays) = (Register::default(), Replays::default());
-        let mut idle_timeout_ms = Register::default();
-        if head.revoked {
-            revocation = Some(rest.revocation()?);
-        } else {
-            sections = Section::read(&mut rest.reader)?;
-            last_seen_ms = rest.last_seen_ms(sections)?;
-            lapsed = rest.lapse(sections)?;
-            ids = rest.ids(sections)?;
-            replays = rest.replays(sections)?;
-            idle_timeout_ms = rest.idle_timeout_ms(sections)?;
-        }
-        Ok(Self { head, rest, sections, last_seen_ms, idle_timeout_ms, lapsed, ids, replays, revocation })
+        let sections = if head.revoked { 0 } else { Section::read(&mut rest.reader)? };
+        let last_seen_at = rest.reader.position();
+        let last_seen_ms = rest.last_seen_ms(sections)?;
+        let last_seen = last_seen_at..rest.reader.position();
+        let has_extras = head.revoked
+            || [Section::Lapse, Section::Ids, Section::Replays].into_iter().any(|it| it.is_in(sections))
+            || rest.ahead_at_idle_timeout(sections, |_| Ok(()))?.is_some();
+        let extras = if has_extras { Some(Extras::read(&mut rest, sections, head.revoked)?) } else { None };
+        Ok(Self { head, rest, sections, last_seen_ms, last_seen, extras })
+    }
+
+    fn extras(&self) -> &Extras {
+        self.extras.as_deref().unwrap_or_else(|| &NO_EXTRAS)
     }
 
     /// The namespace.
@@ -112,7 +135,7 @@ impl<'a> SessionView<'a> {
     /// Same as [`super::Session::idle_timeout_ms`].
     #[must_use]
     pub fn idle_timeout_ms(&self) -> u64 {
-        self.idle_timeout_ms.value().copied().unwrap_or(self.head.idle_timeout_ms)
+        self.extras().idle_timeout_ms.value().copied().unwrap_or(self.head.idle_timeout_ms)
     }
 
     /// The last known use, in milliseconds since the Unix epoch; 0 if unknown or revoked.
@@ -124,19 +147,19 @@ impl<'a> SessionView<'a> {
     /// Same as [`Register::judge`]. Of a revoked session nothing of its ids is known.
     #[must_use]
     pub fn judge_id(&self, shown: &SecretHash, now_ms: u64) -> IdVerdict {
-        self.ids.judge(shown, now_ms)
+        self.extras().ids.judge(shown, now_ms)
     }
 
     /// The rotations of the id.
     #[must_use]
     pub fn ids(&self) -> &Register<Rotation> {
-        &self.ids
+        &self.extras().ids
     }
 
     /// Uses of ids that had been replaced.
     #[must_use]
     pub fn replays(&self) -> &Replays {
-        &self.replays
+        &self.extras().replays
     }
 
     /// False if only fragments of the session are here.
@@ -148,13 +171,13 @@ impl<'a> SessionView<'a> {
     /// How it ended, if it was revoked.
     #[must_use]
     pub fn revocation(&self) -> Option<&Revocation> {
-        self.revocation.as_ref()
+        self.extras().revocation.as_ref()
     }
 
     /// When and by whom it was ended for lying idle.
     #[must_use]
     pub fn lapsed(&self) -> Option<Stamp> {
-        self.lapsed
+        self.extras().lapsed
     }
 
     /// The session without its content: enough to judge its deadlines.
@@ -163,16 +186,16 @@ impl<'a> SessionView<'a> {
         let Head { complete, namespace, created, absolute_deadline_ms, idle_timeout_ms, .. } = self.head;
         let birth = Birth { namespace: Arc::from(namespace), created, absolute_deadline_ms, idle_timeout_ms };
         let (last_seen_ms, lapsed, idle_timeout_ms) =
-            (self.last_seen_ms, self.lapsed, self.idle_timeout_ms.clone());
+            (self.last_seen_ms, self.extras().lapsed, self.extras().idle_timeout_ms.clone());
         let body = Body { last_seen_ms, idle_timeout_ms, lapsed, ..Body::default() };
-        let root = self.revocation.clone().map_or(Root::Live(body), Root::Revoked);
+        let root = self.extras().revocation.clone().map_or(Root::Live(body), Root::Revoked);
         Session { birth, complete, root }
     }
 
     /// Same as [`super::Session::has_ended`].
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        self.head.revoked || self.lapsed.is_some()
+        self.head.revoked || self.extras().lapsed.is_some()
     }
 
     /// Same as [`super::Session::expires_at_ms`].
@@ -189,7 +212,7 @@ impl<'a> SessionView<'a> {
     pub fn liveness(&self, now_ms: u64) -> Liveness {
         Judged {
             revoked: self.head.revoked,
-            lapsed: self.lapsed.is_some(),
+            lapsed: self.extras().lapsed.is_some(),
             complete: self.head.complete,
             absolute_deadline_ms: self.head.absolute_deadline_ms,
             expires_at_ms: self.expires_at_ms(),
@@ -238,12 +261,12 @@ impl<'a> SessionView<'a> {
     }
 
     /// Reads and resolves the content but for the login, one entry after the other: these attributes alone, or without
-    /// any name all entries. Each kind has its names ascending.
+    /// any name all entries. Each kind has its names ascending. A view gives them once.
     ///
     /// # Errors
     /// As [`Self::content`].
     pub(crate) fn entries(
-        mut self,
+        &mut self,
         attributes: &[impl AsRef<str>],
         mut found: impl FnMut(Entry<'a>),
     ) -> Result<(), DecodeError> {

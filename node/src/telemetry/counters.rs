@@ -52,7 +52,11 @@ impl Counters {
 
     /// Counts a write.
     pub fn add_write(&self) {
-        self.writes.fetch_add(1, Ordering::Relaxed);
+        self.add_writes(1);
+    }
+
+    pub(crate) fn add_writes(&self, count: u64) {
+        self.writes.fetch_add(count, Ordering::Relaxed);
     }
 
     /// Counts the use of an id that had been replaced.

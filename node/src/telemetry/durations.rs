@@ -73,10 +73,16 @@ pub struct Durations {
 impl Durations {
     /// Counts a call.
     pub fn add(&self, method: Method, succeeded: bool, duration: Duration) {
-        let us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
+        self.add_many(method, succeeded, duration, 1);
+    }
+
+    /// Counts calls that took the same time.
+    pub(crate) fn add_many(&self, method: Method, succeeded: bool, each: Duration, calls: u32) {
+        let us = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let histogram = &self.methods[method as usize][usize::from(succeeded)];
-        histogram.counts[BOUNDS_US.partition_point(|bound| *bound < us)].fetch_add(1, Ordering::Relaxed);
-        histogram.sum_us.fetch_add(us, Ordering::Relaxed);
+        let bucket = BOUNDS_US.partition_point(|bound| *bound < us(each));
+        histogram.counts[bucket].fetch_add(calls.into(), Ordering::Relaxed);
+        histogram.sum_us.fetch_add(us(each.saturating_mul(calls)), Ordering::Relaxed);
     }
 
     /// Calls of one kind that have succeeded.

@@ -24,6 +24,7 @@ mod kill;
 mod known_flaws;
 mod metrics;
 mod redis;
+mod redis_bursts;
 mod redis_frameworks;
 mod redis_lifetime;
 mod secrets;

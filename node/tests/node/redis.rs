@@ -30,6 +30,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Redis<S> {
         self.reply().await
     }
 
+    /// Sends all lines in one piece, and gives their replies.
+    pub(crate) async fn ask_together(&mut self, lines: &[String]) -> Vec<String> {
+        let mut replies = vec![self.ask(&lines.join("\r\n")).await];
+        while replies.len() < lines.len() {
+            replies.push(self.reply().await);
+        }
+        replies
+    }
+
     /// What comes next: its parts in order, with a space between.
     async fn reply(&mut self) -> String {
         let (mut parts, mut left) = (Vec::new(), 1);

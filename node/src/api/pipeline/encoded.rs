@@ -96,7 +96,7 @@ fn put_read(
     })
 }
 
-fn put_session(out: &mut Vec<u8>, record: LiveRecord<'_>, key: &Key) -> Result<(), DecodeError> {
+fn put_session(out: &mut Vec<u8>, mut record: LiveRecord<'_>, key: &Key) -> Result<(), DecodeError> {
     let (view, rotated_at_ms) = (&record.view, record.rotated_at_ms());
     put_unless_empty(out, 1, view.namespace().as_bytes());
     put_number(out, 2, view.created().wall_ms());

@@ -8,6 +8,6 @@ mod sessions_max;
 mod standing;
 
 pub(super) use login::{Login, check_device};
-pub(super) use records::Records;
+pub(super) use records::{PolicyInForce, Records};
 pub use sessions::{ListedSession, PrincipalName};
 pub(crate) use standing::Facts;

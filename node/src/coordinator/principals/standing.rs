@@ -22,10 +22,17 @@ pub(crate) struct Facts<'a> {
 impl<'a> Facts<'a> {
     /// Of a session that is live by its own record.
     pub(in crate::coordinator) fn of(target: Target, record: &'a LiveRecord<'_>) -> Self {
-        let LiveRecord { view, auth, .. } = record;
+        Self::of_view(target, &record.view, record.auth.as_ref())
+    }
+
+    pub(in crate::coordinator) fn of_view(
+        target: Target,
+        view: &SessionView<'a>,
+        auth: Option<&'a AuthView<'a>>,
+    ) -> Self {
         let (namespace, created_ms, last_seen_ms) =
             (view.namespace(), view.created().wall_ms(), view.last_seen_ms());
-        Self { target, namespace, auth: auth.as_ref(), created_ms, last_seen_ms }
+        Self { target, namespace, auth, created_ms, last_seen_ms }
     }
 
     /// Whose the session is, if anybody's.

@@ -14,9 +14,9 @@ use crate::engine::error::EngineError;
 use crate::engine::feeds::commits::CommitRing;
 use crate::engine::feeds::ended_cache::EndedCache;
 use crate::engine::log::Log;
-use crate::engine::partition::PartitionState;
 use crate::engine::partition::idempotency::Window;
 use crate::engine::partition::metadata::{Metadata, StoredPartition};
+use crate::engine::partition::{KeyRange, PartitionState};
 use crate::engine::remote::deferred::Deferred;
 use crate::engine::shared::{Cell, Shared};
 use crate::engine::stats::Counters;
@@ -132,15 +132,16 @@ fn load_cells(store: &dyn Store, config: &EngineConfig, clock: &dyn Clock) -> Re
             metadata.ahead_of_log.wait_anew(clock.monotonic());
         }
     }
-    let cell = |stored| {
+    let cell = |(partition, stored)| {
+        let range = KeyRange::of(partition, config.partition_count);
         let window = Window::new(config.idempotency_items_max, config.idempotency_window_ms);
         let state = match stored {
-            StoredPartition::Held(metadata) => PartitionState::new(*metadata, window),
+            StoredPartition::Held(metadata) => PartitionState::new(range, *metadata, window),
             StoredPartition::Released { before_block } => {
-                PartitionState::released_before(window, before_block)
+                PartitionState::released_before(range, window, before_block)
             }
         };
         Cell { state: Mutex::new(state), advanced: Notify::new() }
     };
-    Ok(stored.into_iter().map(cell).collect())
+    Ok(config.partitions().zip(stored).map(cell).collect())
 }

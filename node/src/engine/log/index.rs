@@ -86,6 +86,13 @@ impl Index {
         }
     }
 
+    /// Has the CPU load what the next entry of an origin changes.
+    pub(in crate::engine) fn prefetch(&self, origin: &Origin) {
+        if let Some(newest) = self.spans.get(origin).and_then(VecDeque::back) {
+            prefetch_index::prefetch_index(std::slice::from_ref(newest), 0);
+        }
+    }
+
     /// The runs that hold `seq` and what comes after it.
     fn runs(&self, origin: &Origin, seq: u64) -> impl Iterator<Item = Run> {
         let spans =

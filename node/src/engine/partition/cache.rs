@@ -1,7 +1,5 @@
 //! PURE. The records of a partition that are in memory, and which of them may be evicted.
 
-use std::ops::Bound;
-
 use bytes::Bytes;
 
 use super::PartitionState;
@@ -24,6 +22,9 @@ pub(super) struct Slot {
     pub(super) dirty: bool,
     /// It was used since the clock hand passed.
     pub(super) used: bool,
+    /// The digest lacks its hash so far: it is long, or changes again and again, and nobody needs the digest after each
+    /// change.
+    pub(super) unhashed: bool,
 }
 
 impl Slot {
@@ -62,11 +63,15 @@ impl PartitionState {
         self.evicted.any_since(evictions, is_within)
     }
 
+    pub(in crate::engine) fn prefetch_slot(&self, key: &Key) {
+        self.slots.prefetch(key);
+    }
+
     /// Puts a record into memory that has no slot.
     pub(super) fn insert(&mut self, key: Key, slot: Slot) {
         self.slots_bytes += slot.bytes();
         self.cached += u64::from(slot.state.is_some());
-        self.slots.insert(key, slot);
+        self.slots.get_or_insert_with(key, || slot);
     }
 
     fn forget(&mut self, slot: &Slot) {
@@ -77,10 +82,9 @@ impl PartitionState {
     /// Evicts one record, if one that may go is found soon (clock algorithm). Returns how many
     /// bytes that freed.
     pub(in crate::engine) fn evict(&mut self) -> usize {
-        let from = self.hand.map_or(Bound::Unbounded, Bound::Excluded);
         let mut victim = None;
         let mut hand = None;
-        for (key, slot) in self.slots.range_mut((from, Bound::Unbounded)).take(EVICTION_STEPS_MAX) {
+        for (key, slot) in self.slots.after_mut(self.hand).take(EVICTION_STEPS_MAX) {
             hand = Some(*key);
             if !slot.pinned && !std::mem::take(&mut slot.used) {
                 victim = Some(*key);
@@ -105,7 +109,6 @@ impl PartitionState {
         &self,
         after: Option<Key>,
     ) -> impl Iterator<Item = (Key, Option<Bytes>)> + '_ {
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        self.slots.range((from, Bound::Unbounded)).map(|(key, slot)| (*key, slot.state.clone()))
+        self.slots.after(after).map(|(key, slot)| (*key, slot.state.clone()))
     }
 }

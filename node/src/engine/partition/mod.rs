@@ -9,8 +9,8 @@ mod cache;
 pub(super) mod deltas;
 mod evicted;
 mod global_filter;
-mod hashes;
 pub(super) mod idempotency;
+mod key_map;
 mod lookup;
 pub(super) mod metadata;
 mod quarantine;
@@ -29,10 +29,11 @@ use bytes::Bytes;
 
 pub(super) use cache::{EVICTION_STEPS_MAX, SLOT_BYTES};
 pub(crate) use global_filter::GlobalFilter;
+pub(super) use key_map::KeyRange;
 pub(super) use lookup::{Loaded, Lookup, Stored};
 pub(super) use snapshot::{Snapshot, Taken};
 
-use super::digest::PartitionDigest;
+use super::digest::{PartitionDigest, hash};
 use super::log::Index;
 use crate::session::codec::patch::Patch;
 use crate::session::{Key, Name, VersionVector};
@@ -40,18 +41,21 @@ use ahead_of_log::AheadOfLog;
 use cache::Slot;
 use deltas::{Changed, Deltas};
 use evicted::Evicted;
-use hashes::Hashes;
 use idempotency::Window;
+use key_map::KeyMap;
 use metadata::Metadata;
 use recount::Recount;
 use stored_keys::StoredKeys;
 use vectors::Vectors;
 
+/// A record of this length is hashed only once the digest is asked for.
+const LONG_BYTES: usize = 4 << 10;
+
 /// One partition.
 #[derive(Debug)]
 pub(super) struct PartitionState {
     /// The cached records.
-    slots: BTreeMap<Key, Slot>,
+    slots: KeyMap<Slot>,
     slots_bytes: usize,
     /// How many slots have a state. If there are more records than that, the store holds the
     /// others.
@@ -76,7 +80,8 @@ pub(super) struct PartitionState {
     /// that was noticed.
     lost: BTreeMap<Key, VersionVector>,
     digest: PartitionDigest,
-    hashes: Hashes,
+    /// The slots that are [`Slot::unhashed`]. They are pinned, and a checkpoint begins by hashing them.
+    unhashed: Vec<Key>,
     /// Only of the global partition.
     filter: Option<Arc<GlobalFilter>>,
     /// Set while the digest is computed again. Until that is done, only the number of records in
@@ -97,10 +102,10 @@ pub(super) struct PartitionState {
 }
 
 impl PartitionState {
-    pub(super) fn new(metadata: Metadata, window: Window) -> Self {
+    pub(super) fn new(range: KeyRange, metadata: Metadata, window: Window) -> Self {
         let seen = metadata.vectors.seen();
         Self {
-            slots: BTreeMap::new(),
+            slots: KeyMap::new(range),
             slots_bytes: 0,
             cached: 0,
             evicted: Evicted::default(),
@@ -115,7 +120,7 @@ impl PartitionState {
             lost: metadata.partial.iter().map(|key| (*key, seen.clone())).collect(),
             partial: metadata.partial,
             digest: metadata.digest,
-            hashes: Hashes::default(),
+            unhashed: Vec::new(),
             filter: None,
             recount: metadata.recount.then(Recount::default),
             first_block: None,
@@ -148,14 +153,24 @@ impl PartitionState {
     }
 
     pub(super) fn digest(&mut self) -> PartitionDigest {
-        let slots = &self.slots;
-        let missing = self.hashes.settle(|key| slots.get(key)?.state.as_deref());
-        self.digest.digest = self.digest.digest.wrapping_add(missing);
+        for key in std::mem::take(&mut self.unhashed) {
+            let Some(slot) = self.slots.get_mut(&key) else { continue };
+            slot.unhashed = false;
+            let missing = slot.state.as_ref().map_or(0, |state| hash(&key, state));
+            self.digest.digest = self.digest.digest.wrapping_add(missing);
+        }
         self.digest
     }
 
     pub(super) fn partial(&self) -> &BTreeSet<Key> {
         &self.partial
+    }
+
+    /// The state of a record that is in memory, as each is that [`Self::look_up`] has just given.
+    pub(super) fn cached(&mut self, key: &Key) -> Option<&Bytes> {
+        let slot = self.slots.get_mut(key)?;
+        slot.used = true;
+        slot.state.as_ref()
     }
 
     /// The state of a record, from memory or from what was just loaded.
@@ -215,7 +230,7 @@ impl PartitionState {
             state.iter().for_each(|state| filter.add(&key, state));
         }
         self.deltas.changed(&key, changed);
-        self.update_digest(&key, held, state.as_ref());
+        debug_assert!(self.cached(&key) == held, "the old state is not the one in memory");
         // A lost record stays partial until it is restored, whatever is merged meanwhile.
         if (is_partial || self.lost.contains_key(&key)) && state.is_some() {
             self.partial.insert(key);
@@ -228,50 +243,36 @@ impl PartitionState {
             (None, Some(_)) => self.stored_keys.add(&key),
             (Some(_), Some(_)) => {}
         }
-        self.set(key, || state);
+        self.set(key, |_| state);
     }
 
-    /// Overwrites attributes of a record, and gives its new state. `held` is the old one as [`Self::look_up`] gave it.
-    pub(super) fn patch<'n>(
-        &mut self,
-        key: Key,
-        held: Bytes,
-        patch: &Patch,
-        names: impl Iterator<Item = &'n Name>,
-    ) -> Bytes {
+    /// Overwrites attributes of a record that is in memory; in place unless somebody else holds it.
+    pub(super) fn patch<'n>(&mut self, key: Key, patch: &Patch, names: impl Iterator<Item = &'n Name>) {
         self.filter.iter().for_each(|filter| filter.changed(&key));
         self.deltas.overwritten(&key, names);
-        self.update_digest(&key, Some(&held), None);
-        let mut state = Bytes::new();
-        self.set(key, || {
-            state = patch.apply(held);
-            Some(state.clone())
-        });
-        self.update_digest(&key, None, Some(&state));
-        state
+        self.set(key, |held| held.map(|held| patch.apply(held)));
     }
 
-    fn update_digest(&mut self, key: &Key, removed: Option<&Bytes>, added: Option<&Bytes>) {
-        if let Some(removed) = removed {
-            self.digest.remove_hash(self.hashes.take(key, removed));
-        }
-        if let Some(added) = added {
-            self.digest.add_hash(self.hashes.add(key, added));
-        }
-        if let Some(recount) = &mut self.recount {
-            recount.replace(key, removed, added);
-        }
-    }
-
-    /// The slot gives up the old state before the new one is made, so that a patch can use its memory.
-    fn set(&mut self, key: Key, state: impl FnOnce() -> Option<Bytes>) {
-        let slot = self.slots.entry(key).or_insert_with(|| {
+    /// Makes the new state of a record of its old one, and keeps digest and sizes right.
+    fn set(&mut self, key: Key, change: impl FnOnce(Option<Bytes>) -> Option<Bytes>) {
+        let slot = self.slots.get_or_insert_with(key, || {
             self.slots_bytes += SLOT_BYTES;
             Slot::default()
         });
-        let (bytes_before, was_dirty) = (slot.bytes(), slot.dirty);
-        self.cached -= u64::from(slot.state.take().is_some());
-        *slot = Slot { state: state(), pinned: true, dirty: true, used: true };
+        let (bytes_before, was_dirty, held) = (slot.bytes(), slot.dirty, slot.state.take());
+        if let Some(held) = &held {
+            self.cached -= 1;
+            self.digest.remove_hash(if slot.unhashed { 0 } else { hash(&key, held) });
+            self.recount.iter_mut().for_each(|recount| recount.replace(&key, Some(held), None));
+        }
+        *slot = Slot { state: change(held), pinned: true, dirty: true, used: true, ..*slot };
+        if let Some(state) = &slot.state {
+            if (was_dirty || state.len() >= LONG_BYTES) && !std::mem::replace(&mut slot.unhashed, true) {
+                self.unhashed.push(key);
+            }
+            self.digest.add_hash(if slot.unhashed { 0 } else { hash(&key, state) });
+            self.recount.iter_mut().for_each(|recount| recount.replace(&key, None, Some(state)));
+        }
         self.cached += u64::from(slot.state.is_some());
         self.slots_bytes = self.slots_bytes + slot.bytes() - bytes_before;
         self.dirty_bytes += slot.bytes();

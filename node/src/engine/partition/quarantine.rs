@@ -21,7 +21,7 @@ impl PartitionState {
         self.lost.insert(key, self.vectors.seen());
         self.ahead_of_log.lose(&key);
         self.deltas.corrupt(key);
-        self.set(key, || None);
+        self.set(key, |_| None);
     }
 
     /// Takes note that what `vector` names of a record was not sent with the rest.
@@ -94,7 +94,7 @@ impl PartitionState {
         let Some(recount) = self.recount.as_mut().filter(|recount| recount.upto() == after) else { return };
         if let Some(digest) = recount.count(records, end) {
             // It has all records as they are, those that were not hashed yet included.
-            self.hashes.clear();
+            self.digest();
             // The number never went wrong, and a record not yet known to be lost still counts.
             self.digest.digest = digest.digest;
             self.recount = None;

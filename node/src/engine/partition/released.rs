@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use super::PartitionState;
 use super::evicted::Evicted;
 use super::idempotency::Window;
 use super::metadata::Metadata;
+use super::{KeyRange, PartitionState};
 use crate::session::Origin;
 
 /// What of a released partition is still on the disk, beside records.
@@ -29,16 +29,16 @@ impl PartitionState {
         let blocks = self.index.newest_blocks().collect();
         // Goes on, so that nothing read from the disk before this is taken for newer.
         let (evictions, filter) = (self.evictions() + 1, self.filter.take());
-        *self = Self::new(Metadata::default(), window);
+        *self = Self::new(self.slots.range(), Metadata::default(), window);
         self.filter = filter.inspect(|filter| filter.all_changed());
         (self.given, self.evicted) = (given, Evicted::starting_at(evictions));
         self.leftovers = Some(Leftovers { before_block, blocks });
     }
 
     /// After a start: the disk still holds something of a partition that was released.
-    pub(in crate::engine) fn released_before(window: Window, before_block: u64) -> Self {
+    pub(in crate::engine) fn released_before(range: KeyRange, window: Window, before_block: u64) -> Self {
         let leftovers = Leftovers { before_block, blocks: BTreeSet::new() };
-        Self { leftovers: Some(leftovers), ..Self::new(Metadata::default(), window) }
+        Self { leftovers: Some(leftovers), ..Self::new(range, Metadata::default(), window) }
     }
 
     /// What is left of a released partition; none if it may be held.

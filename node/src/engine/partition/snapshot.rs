@@ -45,7 +45,6 @@ impl PartitionState {
         }
         self.dirty_bytes = 0;
         let digest = self.digest();
-        self.hashes.clear();
         self.flushing_block = self.first_block.take();
         let (slots, deltas) = (&mut self.slots, &mut self.deltas);
         let take = |key: &Key| {
@@ -76,6 +75,10 @@ impl PartitionState {
             }
             let Some(slot) = self.slots.get_mut(&key) else { continue };
             slot.pinned = false;
+            // Frees the reference count that the checkpoint's clone has allocated.
+            if let Some(state) = slot.state.take_if(|state| state.is_unique()) {
+                slot.state = Some(Vec::from(state).into());
+            }
             if slot.state.is_none() {
                 self.drop_slot(&key);
             }

@@ -3,9 +3,11 @@
 mod cache;
 mod entries;
 mod journal;
+mod prefetch;
 mod record;
 mod scan;
 mod summary;
 mod wait;
 
+pub(crate) use prefetch::Prefetch;
 pub use record::Record;

@@ -57,6 +57,13 @@ impl Engine {
         }
     }
 
+    /// Looks at the record of a session in memory without taking a reference to it. `inspect` runs under the partition's
+    /// lock, and may read the global partition: nobody waits for another partition while holding the lock of that one.
+    pub(crate) fn inspect_now<T>(&self, key: Key, inspect: impl FnOnce(&Bytes) -> Option<T>) -> Option<T> {
+        let (_, cell) = self.shared.cell_of(&key).ok()?;
+        inspect(cell.state.lock().cached(&key)?)
+    }
+
     /// Reads one record if memory can answer. `None`: call [`Self::read`] instead.
     #[must_use]
     pub fn read_now(&self, key: Key) -> Option<Option<Record>> {

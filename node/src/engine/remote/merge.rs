@@ -116,16 +116,16 @@ impl Shared {
         Ok((session, state, was_live))
     }
 
-    /// The record and its patch, if the record is in memory and a patch merges the fragment into it.
+    /// The patch of a record, if the record is in memory and a patch merges the fragment into it.
     pub(in crate::engine) fn patch_for(
         &self,
         partition: &mut PartitionState,
         key: &Key,
         fragment: &Session,
-    ) -> Option<(Bytes, Patch)> {
-        let Lookup::Held(held) = partition.look_up(key, None) else { return None };
-        let patch = Patch::of_fragment(&held, fragment, &self.decode)?;
-        (patch.patched_bytes(&held) <= self.config.limits.session_bytes_max).then_some((held, patch))
+    ) -> Option<Patch> {
+        let held = partition.cached(key)?;
+        let patch = Patch::of_fragment(held, fragment, &self.decode)?;
+        (patch.patched_bytes(held) <= self.config.limits.session_bytes_max).then_some(patch)
     }
 
     /// Applies what [`Self::patch_for`] has given.
@@ -133,14 +133,15 @@ impl Shared {
         &self,
         partition: &mut PartitionState,
         key: Key,
-        (held, patch): (Bytes, Patch),
+        patch: Patch,
         fragment: &Session,
     ) {
-        let whole = || self.merged_whole(&held, fragment.clone()).map(|(_, state, _)| state);
+        let whole = || Some(self.merged_whole(partition.cached(&key)?, fragment.clone()).ok()?.1);
         let expected = self.config.verify_excerpts.then(whole);
         let names = fragment.body().into_iter().flat_map(|body| body.attributes.keys());
-        let state = partition.patch(key, held, &patch, names);
-        assert!(expected.is_none_or(|it| it == Ok(state)), "a patch is not the merge into the whole session");
+        partition.patch(key, &patch, names);
+        let is_same = expected.is_none_or(|it| it.as_ref() == partition.cached(&key));
+        assert!(is_same, "a patch is not the merge into the whole session");
     }
 
     /// Puts a merged state in the place of the record.

@@ -13,7 +13,7 @@ use crate::engine::partition::deltas::Changed;
 use crate::engine::partition::idempotency::{Outcome, Window};
 use crate::engine::partition::{Loaded, Lookup, PartitionState};
 use crate::engine::shared::Shared;
-use crate::engine::step::{StepContext, StepError, overwrite};
+use crate::engine::step::{Overwrite, StepContext, StepError, overwrite};
 use crate::engine::validate::limits::check_encoded;
 use crate::session::hlc::from_wall_ms;
 use crate::session::{Dot, Key, Stamp, Unread};
@@ -37,36 +37,35 @@ impl Shared {
         if partition.leftovers().is_some() {
             return Err(EngineError::not_ready("other nodes have taken the session's partition over"));
         }
-        let held = match partition.look_up(&key, loaded) {
-            Lookup::Held(state) => Some(state),
-            Lookup::Absent => None,
+        match partition.look_up(&key, loaded) {
+            Lookup::Held(_) | Lookup::Absent => {}
             // The lost record may have been a session that has ended: its id must not be created
             // again.
             Lookup::Quarantined => return Err(EngineError::Refused(StepError::Partial)),
-            Lookup::Cold { .. } if options.is_new_key && matches!(command, Command::Create(_)) => None,
+            Lookup::Cold { .. } if options.is_new_key && matches!(command, Command::Create(_)) => {}
             Lookup::Cold { evictions } => return Ok(Attempt::Cold { evictions }),
-        };
+        }
         let now_ms = self.trusted_wall_ms()?;
         let call = options.idempotency_key.as_ref().map(|retry| Window::call(&key, retry));
         if let Some(done) = call.and_then(|call| partition.window.find(call, now_ms)) {
-            return Ok(self.done(partition, &key, done, held.unwrap_or_default()));
+            return Ok(self.done(partition, &key, done));
         }
-        let (outcome, state) = self.apply_command(partition, key, held, command, options, now_ms)?;
+        let outcome = self.apply_command(partition, key, command, options, now_ms)?;
         if let Some(call) = call {
             partition.window.remember(call, outcome.clone(), now_ms);
         }
-        Ok(self.done(partition, &key, outcome, state))
+        Ok(self.done(partition, &key, outcome))
     }
 
-    fn apply_command(
+    /// Runs a command on a record that is in memory, or of which it is known that there is none.
+    pub(super) fn apply_command(
         &self,
         partition: &mut PartitionState,
         key: Key,
-        mut held: Option<Bytes>,
         command: &Command,
         options: &ExecuteOptions,
         now_ms: u64,
-    ) -> Result<(Outcome, Bytes), EngineError> {
+    ) -> Result<Outcome, EngineError> {
         let origin = self.origin();
         let dot = Dot { origin, seq: partition.last_given(&origin) + 1 };
         let hlc = self.stamp(now_ms);
@@ -74,33 +73,36 @@ impl Shared {
         let limits = options.limits.as_deref().unwrap_or(configured);
         let (stamp, unread) = (Stamp { hlc, origin }, Unread::default());
         let ctx = StepContext { dot, stamp, now_ms, shown: options.shown, limits, unread };
-        if let (Some(record), Command::Update(update)) = (&mut held, command)
-            && let Some((patch, fragment)) = overwrite(record, update, &ctx, &self.decode)
+        if let (Some(record), Command::Update(update)) = (partition.cached(&key), command)
+            && let Some(overwrite) = overwrite(record, update, &ctx, &self.decode)
         {
             let expected = self.config.verify_excerpts.then(|| self.encoded_change(record, command, &ctx));
+            let Overwrite::Patch(patch, fragment) = overwrite else {
+                assert!(expected.flatten().is_none(), "an update without a patch changes the whole session");
+                return Ok(Outcome { reply: Reply::Updated, dot: None, block: None });
+            };
             let (entry, block) = self.log_write(partition, key, fragment, options, &ctx)?;
-            let names = update.changes.set_attributes.iter().map(|(name, _)| name);
-            let state = partition.patch(key, std::mem::take(record), &patch, names);
-            let is_same = expected.is_none_or(|it| it == Some((state.clone(), entry.fragment.clone())));
-            assert!(is_same, "a patch is not the change of the whole session");
+            partition.patch(key, &patch, update.changes.set_attributes.iter().map(|(name, _)| name));
+            let mut made = || Some((partition.cached(&key)?.clone(), entry.fragment.clone()));
+            assert!(expected.is_none_or(|it| it == made()), "a patch is not the change of the whole session");
             self.commits.push(entry);
-            return Ok((Outcome { reply: Reply::Updated, dot: Some(dot), block: Some(block) }, state));
+            return Ok(Outcome { reply: Reply::Updated, dot: Some(dot), block: Some(block) });
         }
+        let held = partition.cached(&key).cloned();
         let (step, state) = self.change(held.as_ref(), command, &ctx)?;
         let Some(fragment) = step.fragment else {
-            let outcome = Outcome { reply: step.reply, dot: None, block: None };
-            return Ok((outcome, state));
+            return Ok(Outcome { reply: step.reply, dot: None, block: None });
         };
         check_encoded(state.len(), limits)?;
         let changed = Changed::by(&fragment, held.as_ref(), self.config.base_bytes_min);
         let fragment = if fragment == step.state { state.clone() } else { fragment.encode() };
         let (entry, block) = self.log_write(partition, key, fragment, options, &ctx)?;
-        partition.replace(key, held.as_ref(), Some(state.clone()), !step.state.complete, changed);
+        partition.replace(key, held.as_ref(), Some(state), !step.state.complete, changed);
         if let Some(held) = held.filter(|_| step.state.has_ended()) {
             self.ended_cache.remember(key, held, None);
         }
         self.commits.push(entry);
-        Ok((Outcome { reply: step.reply, dot: Some(dot), block: Some(block) }, state))
+        Ok(Outcome { reply: step.reply, dot: Some(dot), block: Some(block) })
     }
 
     /// Appends a write to the log, and says in which block it is. The last call of a commit that can fail, and it fails
@@ -124,7 +126,8 @@ impl Shared {
         Ok((entry, block))
     }
 
-    fn done(&self, partition: &mut PartitionState, key: &Key, outcome: Outcome, state: Bytes) -> Attempt {
+    fn done(&self, partition: &mut PartitionState, key: &Key, outcome: Outcome) -> Attempt {
+        let state = partition.cached(key).cloned().unwrap_or_default();
         let mut vector = self.seen_by_reader(partition, key);
         if let Reply::Revoked { dot, .. } = &outcome.reply {
             // A state merged from a peer may have brought the revocation before its log entry

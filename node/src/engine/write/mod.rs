@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::engine::Engine;
-use crate::engine::command::{Command, Reply};
+use crate::engine::command::{Command, Reply, Update};
 use crate::engine::error::EngineError;
 use crate::engine::partition::idempotency::Window;
 use crate::engine::shared::{Cell, Shared};
@@ -138,6 +138,31 @@ impl Engine {
         }
         shared.committed(partition, cell, command, &committed);
         Some((committed, block))
+    }
+
+    /// Makes an update of a record in memory as a buffered write, for a caller that needs neither state nor causal token,
+    /// and has no idempotency key. `update` runs under the partition's lock, as with [`Self::inspect_now`]. False: nothing
+    /// has changed.
+    pub(crate) fn update_now(
+        &self,
+        key: Key,
+        options: &ExecuteOptions,
+        update: impl FnOnce(&Bytes) -> Option<Update>,
+    ) -> bool {
+        let shared = &self.shared;
+        let Some((_, cell)) = shared.cell_of(&key).ok().filter(|_| shared.has_room()) else { return false };
+        let outcome = shared.with(cell, |state| {
+            // A released partition has no record in memory.
+            let command = Command::Update(update(state.cached(&key)?)?);
+            let outcome = shared.apply_command(state, key, &command, options, shared.trusted_wall_ms().ok()?);
+            // An update that finds its work done must not rest on a write that only a checkpoint makes durable.
+            outcome.ok().filter(|outcome| outcome.block.is_some() || !state.is_unlogged(&key))
+        });
+        if outcome.as_ref().is_some_and(|outcome| outcome.dot.is_some()) {
+            cell.advanced.notify_waiters();
+            shared.evict_from(cell);
+        }
+        outcome.is_some()
     }
 
     /// Waits until the disk has a log block for good.

@@ -2,8 +2,6 @@
 
 use std::borrow::Cow;
 
-use bytes::Bytes;
-
 use crate::redis::error::{Answer, NOT_AN_INTEGER, SYNTAX, error};
 use crate::redis::keyspace::{Condition, Ttl};
 use crate::redis::protocol::Reply;
@@ -77,11 +75,15 @@ pub(super) struct Options {
 }
 
 impl Options {
-    pub(super) fn read(command: &str, parts: &[Bytes], now_ms: u64) -> Answer<Self> {
+    pub(super) fn read(
+        command: &str,
+        parts: impl IntoIterator<Item: AsRef<[u8]>>,
+        now_ms: u64,
+    ) -> Answer<Self> {
         let mut read = Self { condition: Condition::None, ttl: None, returns_old: false };
-        let mut parts = parts.iter();
+        let mut parts = parts.into_iter();
         while let Some(part) = parts.next() {
-            let option = name_of(part);
+            let option = name_of(part.as_ref());
             let form = TimeForm::of(&option);
             match (option.as_ref(), form) {
                 ("NX", _) if read.condition != Condition::IfPresent => read.condition = Condition::IfAbsent,
@@ -91,7 +93,7 @@ impl Options {
                 ("PERSIST", _) if read.ttl.is_none() => read.ttl = Some(Ttl::Longest),
                 (_, Some(form)) if read.ttl.is_none() => {
                     let Some(time) = parts.next() else { return error(SYNTAX) };
-                    read.ttl = Some(timeout(command, form, time, now_ms)?);
+                    read.ttl = Some(timeout(command, form, time.as_ref(), now_ms)?);
                 }
                 _ => return error(SYNTAX),
             }
@@ -111,6 +113,8 @@ pub(super) fn timeout(command: &str, form: TimeForm, part: &[u8], now_ms: u64) -
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+
     use super::*;
 
     fn read(line: &'static str) -> Answer<Options> {

@@ -58,13 +58,7 @@ impl Command<'_> {
         let set: Vec<(String, Bytes)> = set.collect::<Answer<_>>()?;
         let names: Vec<String> = set.iter().map(|(name, _)| name.clone()).collect();
         let edit = Edit::Fields { set, remove: Vec::new() };
-        let write = Write {
-            key: &self.key(key),
-            edit,
-            ttl: Ttl::Keep,
-            condition: Condition::None,
-            returns_old: true,
-        };
+        let write = Write { key: &self.key(key), edit, ttl: Ttl::Keep, condition: Condition::None };
         let written = self.keyspace.write(&write).await?;
         if self.name == "HMSET" {
             return Ok(Reply::OK);
@@ -77,7 +71,7 @@ impl Command<'_> {
     async fn remove_fields(&self, key: &Bytes, fields: &[Bytes]) -> Answer {
         let remove = fields.iter().map(|field| field_name(field)).collect::<Answer<Vec<_>>>()?;
         let (key, edit) = (&self.key(key), Edit::Fields { set: Vec::new(), remove: remove.clone() });
-        let write = Write { key, edit, ttl: Ttl::Keep, condition: Condition::IfPresent, returns_old: true };
+        let write = Write { key, edit, ttl: Ttl::Keep, condition: Condition::IfPresent };
         let Written::Made { before } = self.keyspace.write(&write).await? else {
             return Ok(Reply::Integer(0));
         };

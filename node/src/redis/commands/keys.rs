@@ -113,8 +113,7 @@ impl Command<'_> {
             }
         };
         let (ttl, condition) = (Ttl::Ms(held.ttl_ms().max(1)), Condition::None);
-        let written =
-            self.keyspace.write(&Write { key: &to, edit, ttl, condition, returns_old: false }).await?;
+        let written = self.keyspace.write(&Write { key: &to, edit, ttl, condition }).await?;
         if !matches!(written, Written::Made { .. }) {
             return error("ERR the new key has ended and cannot be used again");
         }

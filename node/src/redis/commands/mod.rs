@@ -1,6 +1,7 @@
 //! What each command does.
 
 mod arguments;
+mod burst;
 mod channels;
 mod hashes;
 mod keys;
@@ -10,7 +11,9 @@ mod server;
 mod sets;
 mod strings;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
+
+pub(super) use burst::Next;
 
 use self::arguments::{name_of, text};
 use super::connection::{Connection, Shared};
@@ -59,7 +62,7 @@ struct Command<'a> {
 
 impl Connection {
     /// Carries out one command. There is one reply, or more if it is about several channels.
-    pub(super) async fn execute(&mut self, parts: &[Bytes], out: &mut BytesMut) {
+    pub(super) async fn execute(&mut self, parts: &[Bytes], out: &mut Vec<u8>) {
         let Some((name, rest)) = parts.split_first() else { return Reply::Nil.write(self.version, out) };
         let name = name_of(name);
         if !self.is_admitted() && !BEFORE_LOGIN.contains(&name.as_ref()) {
@@ -143,6 +146,11 @@ impl Command<'_> {
             role_of(self.name),
             self.keyspace.namespace(self.database),
         )?;
+        self.of_admitted_data().await
+    }
+
+    /// The same once the client's grants and limit have admitted it.
+    async fn of_admitted_data(&self) -> Answer {
         match self.name {
             "GET" | "SET" | "SETEX" | "PSETEX" | "SETNX" | "GETSET" | "GETDEL" | "GETEX" | "MGET"
             | "MSET" | "MSETNX" | "STRLEN" | "APPEND" | "GETRANGE" | "INCR" | "DECR" | "INCRBY"

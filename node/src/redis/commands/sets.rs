@@ -47,7 +47,7 @@ impl Command<'_> {
 
     /// Gives the members that there were.
     async fn change_members(&self, key: &Bytes, edit: Edit, condition: Condition) -> Answer<Vec<Bytes>> {
-        let write = Write { key: &self.key(key), edit, ttl: Ttl::Keep, condition, returns_old: true };
+        let write = Write { key: &self.key(key), edit, ttl: Ttl::Keep, condition };
         match self.keyspace.write(&write).await? {
             Written::Made { before } => members_of(before.as_ref()),
             Written::Unmet { .. } | Written::Late => Ok(Vec::new()),

@@ -30,9 +30,7 @@ impl Command<'_> {
                 let written = self.set(key, value, Ttl::Longest, Condition::IfAbsent).await?;
                 Ok(Reply::Integer(matches!(written, Written::Made { .. }).into()))
             }
-            ("GETSET", [key, value]) => {
-                old_value(self.replace(key, value, (Ttl::Longest, Condition::None), true).await?)
-            }
+            ("GETSET", [key, value]) => old_value(self.set(key, value, Ttl::Longest, Condition::None).await?),
             ("GETDEL", [key]) => {
                 let value = self.get(key).await?;
                 self.keyspace.delete(&self.key(key)).await?;
@@ -103,11 +101,7 @@ impl Command<'_> {
     }
 
     async fn get(&self, key: &Bytes) -> Answer {
-        let key = self.key(key);
-        match self.keyspace.string_now(&key) {
-            Some(value) => Ok(Reply::Bulk(value)),
-            None => value_of(self.keyspace.read(&key).await?.as_ref()),
-        }
+        value_of(self.keyspace.read(&self.key(key)).await?.as_ref())
     }
 
     async fn add(&self, key: &Bytes, amount: i64) -> Answer {
@@ -122,7 +116,7 @@ impl Command<'_> {
                 Reply::Bulk(held) => (Edit::Replace { held, value }, Ttl::Keep, Condition::IfPresent),
                 _ => (Edit::Value(value), Ttl::Longest, Condition::IfAbsent),
             };
-            let write = Write { key: &self.key(key), edit, ttl, condition, returns_old: false };
+            let write = Write { key: &self.key(key), edit, ttl, condition };
             if let Written::Made { .. } = self.keyspace.write(&write).await? {
                 return Ok(Reply::Integer(after));
             }
@@ -136,24 +130,13 @@ impl Command<'_> {
             return error(SYNTAX);
         }
         let ttl = options.ttl.unwrap_or(Ttl::Longest);
-        let terms = (ttl, options.condition);
-        let written = self.replace(key, value, terms, options.returns_old).await?;
+        let written = self.set(key, value, ttl, options.condition).await?;
         if options.returns_old { old_value(written) } else { Ok((&written).into()) }
     }
 
     async fn set(&self, key: &Bytes, value: &Bytes, ttl: Ttl, condition: Condition) -> Answer<Written> {
-        self.replace(key, value, (ttl, condition), false).await
-    }
-
-    async fn replace(
-        &self,
-        key: &Bytes,
-        value: &Bytes,
-        (ttl, condition): (Ttl, Condition),
-        returns_old: bool,
-    ) -> Answer<Written> {
         let (key, edit) = (&self.key(key), Edit::Value(value.clone()));
-        self.keyspace.write(&Write { key, edit, ttl, condition, returns_old }).await
+        self.keyspace.write(&Write { key, edit, ttl, condition }).await
     }
 }
 

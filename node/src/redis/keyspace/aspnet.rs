@@ -41,7 +41,7 @@ impl AspNetSession {
     /// Stands in memory for this session under its key.
     pub(super) fn digest(&self, key: &Key) -> [u8; 16] {
         let mut digest = [0; 16];
-        blake3::Hasher::new().update(&key.digest()).update(&self.id).finalize_xof().fill(&mut digest);
+        blake3::Hasher::new().update(&key.digest).update(&self.id).finalize_xof().fill(&mut digest);
         digest
     }
 

@@ -8,26 +8,24 @@
 //! | a set | none: the members of the set `redis.set` |
 //! | the name of a key that `SCAN` is to give back | `redis.key`, in the first life or a later one |
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::value::Kind;
-use xxhash_rust::xxh3::xxh3_128;
 
-use super::document::{Members, join, names, split};
+use super::document::{Members, in_order, join, names, split};
 use super::recent::Seen;
 use super::rules::Rule;
-use crate::coordinator::{LiveRecord, SessionChanges};
+use crate::coordinator::LiveRecord;
 use crate::redis::error::{Answer, WRONG_TYPE, error};
+use crate::session::DecodeError;
 use crate::session::view::Entry;
-use crate::session::{DecodeError, Value, ValueKind};
 
 pub(super) const VALUE: &str = "redis.value";
-const MEMBERS: &str = "redis.members";
+pub(super) const MEMBERS: &str = "redis.members";
 const SET: &str = "redis.set";
-const KEY: &str = "redis.key";
+pub(super) const KEY: &str = "redis.key";
 /// No member of an object and no field of a hash becomes an attribute of such a name.
 const RESERVED: [&str; 3] = [VALUE, MEMBERS, KEY];
 /// More members are kept as one value: a session has at most 256 attributes by default.
@@ -92,7 +90,7 @@ impl<'a> Content<'a> {
     pub(in crate::redis) fn value(&self) -> Option<Bytes> {
         match self {
             Self::Value(value) => Some(bytes_of(value)),
-            Self::Object(session) => Some(object(&order(session), json_members(session))),
+            Self::Object(session) => Some(object(session)),
             Self::Hash(_) | Self::Set(_) => None,
         }
     }
@@ -129,39 +127,8 @@ pub(super) fn without_name(session: &mut pb::Session) {
     session.attributes.remove(KEY);
 }
 
-/// As [`Content::value`], straight from the record.
-pub(super) fn string(record: LiveRecord<'_>) -> Result<Option<Bytes>, DecodeError> {
-    let (mut whole, mut order, mut members) = (None, None, BTreeMap::new());
-    record.view.entries(record.attributes, |entry| match entry {
-        Entry::Attribute(VALUE, value) => whole = Some(value.shared().bytes),
-        Entry::Attribute(name, value) if value.kind == ValueKind::Json && name != KEY => {
-            match std::str::from_utf8(value.bytes) {
-                Ok(text) if name == MEMBERS => order = Some(names(text)),
-                text => members.extend(text.map(|text| (name, text))),
-            }
-        }
-        _ => {}
-    })?;
-    Ok(whole.or_else(|| Some(object(&order?, members))))
-}
-
-/// What puts a string in the place of another one: nothing else is removed for it. None if more is there.
-pub(super) fn replaced(record: LiveRecord<'_>, value: &Bytes) -> Option<SessionChanges> {
-    let (mut is_string, mut is_more) = (false, false);
-    let entries = record.view.entries(record.attributes, |entry| match entry {
-        Entry::Attribute(VALUE, _) => is_string = true,
-        Entry::Attribute(KEY, _) => {}
-        Entry::Set(_, members) if members.is_empty() => {}
-        _ => is_more = true,
-    });
-    entries.ok().filter(|()| is_string && !is_more)?;
-    let mut made = SessionChanges::default();
-    made.changes.set_attributes = vec![(VALUE.into(), Value { kind: ValueKind::Data, bytes: value.clone() })];
-    Some(made)
-}
-
 /// The name of a session's key, if it has kept it.
-pub(super) fn kept_name(record: LiveRecord<'_>) -> Result<Option<Bytes>, DecodeError> {
+pub(super) fn kept_name(mut record: LiveRecord<'_>) -> Result<Option<Bytes>, DecodeError> {
     let mut found = None;
     record.view.entries(&[KEY], |entry| {
         if let Entry::Attribute(_, held) = entry {
@@ -182,17 +149,16 @@ pub(in crate::redis) fn bytes_of(value: &pb::Value) -> Bytes {
 
 /// The object that the attributes of a session are: first the members in the order that was written last, then those
 /// that others have added at the same time.
-fn object<'a>(order: &[Cow<'_, str>], mut members: BTreeMap<&'a str, &'a str>) -> Bytes {
-    let mut ordered = Vec::with_capacity(members.len());
-    ordered.extend(order.iter().filter_map(|name| members.remove_entry(&**name)));
-    ordered.extend(members);
-    join(ordered.iter().copied()).into()
+fn object(session: &pb::Session) -> Bytes {
+    let mut members =
+        json_members(session).into_iter().map(|(name, value)| (name, value.as_bytes())).collect();
+    join(in_order(order(session), &mut members).iter().chain(&members).copied()).into()
 }
 
-fn order(session: &pb::Session) -> Vec<Cow<'_, str>> {
+/// The names of the members, as a JSON array.
+fn order(session: &pb::Session) -> &str {
     let order = session.attributes.get(MEMBERS).map(|value| &value.kind);
-    let Some(Some(Kind::Json(text))) = order else { return Vec::new() };
-    names(text)
+    if let Some(Some(Kind::Json(text))) = order { text } else { "[]" }
 }
 
 /// What an edit changes of the session that is held; none is held where a new one is made. `seen` is what the request
@@ -226,9 +192,7 @@ pub(super) fn changes(
         }
         Edit::Replace { value, .. } => Ok(whole(value, held)),
         Edit::Value(value) => {
-            if let Some(Seen::Value { hash: Some(hash), .. }) = seen
-                && *hash == xxh3_128(value)
-            {
+            if seen.is_some_and(|seen| seen.is(value)) {
                 // A request that has changed nothing must not undo what another one has changed meanwhile.
                 return Ok(pb::Changes::default());
             }
@@ -309,8 +273,8 @@ fn member_changes(members: &Members<'_>, held: Option<&pb::Session>, seen: Optio
             .cloned()
             .collect();
     }
+    let before = object.map(order).map(names).unwrap_or_default();
     let names: Vec<&str> = members.0.iter().map(|(name, _)| &**name).collect();
-    let before = object.map(order).unwrap_or_default();
     let stay = |name: &&str| !names.contains(name) && !remove_attributes.iter().any(|gone| gone == name);
     let added: Vec<&str> = before.iter().map(|name| &**name).filter(stay).collect();
     let is_order_new =
@@ -364,7 +328,7 @@ mod tests {
 
     fn text(document: &Document) -> Bytes {
         let values: Vec<String> = document.iter().map(|(_, value)| value.to_string()).collect();
-        join(document.iter().zip(&values).map(|((name, _), value)| (name.as_str(), value.as_str()))).into()
+        join(document.iter().zip(&values).map(|((name, _), value)| (name.as_str(), value.as_bytes()))).into()
     }
 
     /// Writes a string as the engine does.

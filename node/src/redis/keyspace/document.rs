@@ -18,30 +18,75 @@ pub(super) struct Members<'a>(pub(super) Vec<(Cow<'a, str>, &'a str)>);
 pub(super) fn split(text: &[u8]) -> Option<Members<'_>> {
     let text = std::str::from_utf8(text).ok()?;
     let members: Members<'_> = serde_json::from_str(text).ok()?;
-    let pairs = members.0.iter().map(|(name, value)| (&**name, *value));
-    (join(pairs) == text).then_some(members)
+    let pairs = members.0.iter().map(|(name, value)| (&**name, value.as_bytes()));
+    (join(pairs) == text.as_bytes()).then_some(members)
+}
+
+/// A name, and its value in JSON.
+pub(super) type Member<'a> = (&'a str, &'a [u8]);
+
+/// As [`split`], of an object with the same names in the same order as a known one; none of any other text. Values that
+/// have stayed the same are compared, not parsed.
+pub(super) fn values_like<'a>(known: &[Member<'a>], mut text: &'a [u8]) -> Option<Vec<Member<'a>>> {
+    let mut members = Vec::with_capacity(known.len());
+    for (name, old) in known.iter().copied().take_while(|(name, _)| !needs_escape(name)) {
+        let before = if members.is_empty() { b"{\"" } else { b",\"" };
+        text = text.strip_prefix(before)?.strip_prefix(name.as_bytes())?.strip_prefix(b"\":")?;
+        let value;
+        (value, text) = match text.strip_prefix(old) {
+            Some(rest @ [b',' | b'}', ..]) => (old, rest),
+            _ => {
+                let new = <&RawValue>::deserialize(&mut serde_json::Deserializer::from_slice(text)).ok()?;
+                (new.get().as_bytes(), text.strip_prefix(new.get().as_bytes())?)
+            }
+        };
+        members.push((name, value));
+    }
+    (text == b"}" && members.len() == known.len().max(1)).then_some(members)
+}
+
+/// Takes the members that a JSON array names, in its order, out of some whose names ascend.
+pub(super) fn in_order<'a>(order: &str, members: &mut Vec<Member<'a>>) -> Vec<Member<'a>> {
+    let mut ordered = Vec::with_capacity(members.len());
+    for name in names(order) {
+        let found = members.binary_search_by(|(held, _)| held.bytes().cmp(name.bytes()));
+        ordered.extend(found.map(|at| members.remove(at)));
+    }
+    ordered
 }
 
 /// An object of these members, without spaces, as browsers and Node.js write it.
-pub(super) fn join<'a>(members: impl Iterator<Item = (&'a str, &'a str)> + Clone) -> String {
+pub(super) fn join<'a>(members: impl Iterator<Item = Member<'a>> + Clone) -> Vec<u8> {
     let bytes: usize = members.clone().map(|(name, value)| name.len() + value.len() + r#""":,"#.len()).sum();
-    let mut text = String::with_capacity(bytes + 1);
-    text.push('{');
+    let mut text = Vec::with_capacity(bytes + 1);
+    text.push(b'{');
     for (name, value) in members {
         if text.len() > 1 {
-            text.push(',');
+            text.push(b',');
         }
-        // RFC 8259, section 7: these characters alone must be escaped.
-        if name.bytes().any(|byte| matches!(byte, ..0x20 | b'"' | b'\\')) {
-            text.push_str(&serde_json::Value::from(name).to_string());
+        if needs_escape(name) {
+            text.extend(serde_json::Value::from(name).to_string().bytes());
         } else {
-            text.extend(["\"", name, "\""]);
+            text.push(b'"');
+            text.extend_from_slice(name.as_bytes());
+            text.push(b'"');
         }
-        text.push(':');
-        text.push_str(value);
+        text.push(b':');
+        text.extend_from_slice(value);
     }
-    text.push('}');
+    text.push(b'}');
     text
+}
+
+/// RFC 8259, section 7: these characters alone must be escaped.
+fn needs_escape(name: &str) -> bool {
+    name.bytes().any(|byte| matches!(byte, ..0x20 | b'"' | b'\\'))
+}
+
+/// Whether a JSON text can begin as a string does. Any other string has no members.
+pub(super) fn may_be_json(value: &[u8]) -> bool {
+    let first = value.iter().find(|byte| !b" \t\r\n".contains(byte));
+    first.is_some_and(|first| matches!(first, b'{' | b'[' | b'"' | b'-' | b'0'..=b'9' | b't' | b'f' | b'n'))
 }
 
 /// The name of a member, which is copied only if it has an escape.
@@ -108,8 +153,37 @@ mod tests {
     #[test]
     fn a_name_is_written_and_read_as_json_has_it() {
         for name in ('\0'..='\u{ff}').map(|character| format!("a{character}")) {
-            assert_eq!(join([(&*name, "1")].into_iter()), serde_json::json!({ &name: 1 }).to_string());
+            assert_eq!(
+                join([(&*name, &b"1"[..])].into_iter()),
+                serde_json::json!({ &name: 1 }).to_string().as_bytes()
+            );
             assert_eq!(names(&serde_json::json!([name]).to_string()), [name]);
+        }
+    }
+
+    #[test]
+    fn all_that_is_json_may_be() {
+        for json in ["{}", " [1]", "\t\"a\"", "-1", "0", "\r\n9", "true", "false", "null"] {
+            assert!(serde_json::from_str::<serde_json::Value>(json).is_ok() && may_be_json(json.as_bytes()));
+        }
+        for other in ["", "  ", "a:1:{}", "\u{80}\u{4}", "encrypted"] {
+            assert!(!may_be_json(other.as_bytes()), "{other:?}");
+        }
+    }
+
+    #[test]
+    fn an_object_of_known_names_is_split_as_any_other() {
+        let text = br#"{"a":1,"b":{"c":"}"},"d":[2]}"#;
+        let known: [Member<'_>; 3] = [("a", b"1"), ("b", br#"{"c":"}"}"#), ("d", b"[2]")];
+        let edits = (0..text.len()).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, [byte])));
+        for (at, byte) in edits {
+            for (put, removed) in [(&byte[..], 0), (&byte[..], 1), (&[][..], 1)] {
+                let text = [&text[..at], put, &text[at + removed..]].concat();
+                let all = split(&text).unwrap_or_default();
+                let all = Vec::from_iter(all.0.iter().map(|(name, value)| (&**name, value.as_bytes())));
+                let has_names = all.iter().map(|member| member.0).eq(["a", "b", "d"]);
+                assert_eq!(values_like(&known, &text), has_names.then_some(all), "{}", text.escape_ascii());
+            }
         }
     }
 }

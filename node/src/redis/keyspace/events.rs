@@ -30,17 +30,22 @@ impl Events {
         Self { channels, expiries: Mutex::default() }
     }
 
+    /// Whether any client listens, at any node.
+    pub(super) fn are_heard(&self) -> bool {
+        !self.channels.are_silent()
+    }
+
     /// A key was deleted.
     pub(super) fn deleted(&self, key: &Key) {
-        if !self.channels.are_silent() {
-            self.expiries.lock().remove(&key.digest());
+        if self.are_heard() {
+            self.expiries.lock().remove(&key.digest);
             self.tell(key, "del");
         }
     }
 
     /// A key will end at this time if nobody uses it.
     pub(super) fn will_expire(&self, key: &Key, at_ms: u64) {
-        if !self.channels.are_silent() {
+        if self.are_heard() {
             self.expiries.lock().add(key, at_ms);
         }
     }
@@ -65,10 +70,10 @@ impl Events {
 
 impl Expiries {
     fn add(&mut self, key: &Key, at_ms: u64) {
-        self.remove(&key.digest());
+        self.remove(&key.digest);
         if self.keys.len() < KEYS_MAX {
-            self.order.insert((at_ms, key.digest()));
-            self.keys.insert(key.digest(), (at_ms, key.clone()));
+            self.order.insert((at_ms, key.digest));
+            self.keys.insert(key.digest, (at_ms, key.clone()));
         }
     }
 
@@ -87,10 +92,9 @@ impl Expiries {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::redis::keyspace::rules::Rule;
 
     fn key(name: &'static str) -> Key {
-        Key::new("redis", 0, &Bytes::from_static(name.as_bytes()), Rule::default())
+        Key::named(0, name.as_bytes())
     }
 
     #[test]
@@ -99,7 +103,7 @@ mod tests {
         for (name, at_ms) in [("a", 10), ("b", 20), ("a", 30), ("c", 5)] {
             expiries.add(&key(name), at_ms);
         }
-        expiries.remove(&key("c").digest());
+        expiries.remove(&key("c").digest);
         let mut due = |now_ms| expiries.due(now_ms).iter().map(|key| key.name.clone()).collect::<Vec<_>>();
         assert_eq!(due(19), Vec::<Bytes>::new());
         assert_eq!(due(30), ["b", "a"]);

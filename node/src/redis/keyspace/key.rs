@@ -1,6 +1,6 @@
 //! PURE. Keys as ids of sessions.
 
-use std::sync::OnceLock;
+use std::borrow::Cow;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -28,21 +28,35 @@ pub(in crate::redis) struct Key {
     /// How its library uses it.
     pub(in crate::redis) rule: Rule,
     first_id: String,
-    digest: OnceLock<[u8; 16]>,
+    /// Stands for it in memory: the hash under which its first life is kept.
+    pub(super) digest: [u8; 16],
 }
 
 impl Key {
-    pub(super) fn new(namespace: &str, database: u32, name: &Bytes, rule: Rule) -> Self {
-        let (namespace, digest) = (namespace_of(namespace, database), OnceLock::new());
-        Self { name: name.clone(), database, namespace, rule, first_id: first_id(name), digest }
+    /// `digest` hashes a namespace and an id.
+    pub(super) fn new(
+        namespace: &str,
+        database: u32,
+        name: &Bytes,
+        rule: Rule,
+        digest: impl FnOnce(&str, &str) -> [u8; 16],
+    ) -> Self {
+        let (namespace, first_id) = (namespace_of(namespace, database), first_id(name).into_owned());
+        Self {
+            digest: digest(&namespace, &first_id),
+            name: name.clone(),
+            database,
+            namespace,
+            rule,
+            first_id,
+        }
     }
 
-    /// Stands for it in memory.
-    pub(super) fn digest(&self) -> [u8; 16] {
-        *self.digest.get_or_init(|| {
-            let hash = blake3::hash(&[&self.database.to_be_bytes(), &self.name[..]].concat());
-            hash.as_bytes().first_chunk().copied().unwrap_or_default()
-        })
+    /// A key of no node.
+    #[cfg(test)]
+    pub(super) fn named(database: u32, name: &[u8]) -> Self {
+        let digest = |namespace: &str, id: &str| crate::session::Key::derive(&[0; 32], namespace, id).0;
+        Self::new("redis", database, &Bytes::copy_from_slice(name), Rule::default(), digest)
     }
 
     /// That of the first life.
@@ -62,10 +76,11 @@ pub(super) fn namespace_of(first: &str, database: u32) -> String {
     if database == 0 { first.to_owned() } else { format!("{first}.{database}") }
 }
 
-fn first_id(name: &[u8]) -> String {
+/// The id of a key's first life.
+pub(super) fn first_id(name: &[u8]) -> Cow<'_, str> {
     let is_id =
         |text: &&str| ID_BYTES.contains(&text.len()) && has_id_characters(text) && !text.starts_with(MADE);
-    std::str::from_utf8(name).ok().filter(is_id).map_or_else(|| made(&[name]), str::to_owned)
+    std::str::from_utf8(name).ok().filter(is_id).map_or_else(|| made(&[name]).into(), Cow::Borrowed)
 }
 
 fn made(parts: &[&[u8]]) -> String {
@@ -82,24 +97,21 @@ mod tests {
 
     use super::*;
 
-    fn key(database: u32, name: &[u8]) -> Key {
-        Key::new("redis", database, &Bytes::copy_from_slice(name), Rule::default())
-    }
-
     #[test]
     fn a_key_that_can_be_an_id_is_one() {
         let name = "sess:8Zq0V1n0Jm2lq7a9dXk3";
-        assert_eq!(key(0, name.as_bytes()).id(0), name);
-        assert_eq!(key(3, name.as_bytes()).namespace, "redis.3");
+        assert_eq!(Key::named(0, name.as_bytes()).id(0), name);
+        assert_eq!(Key::named(3, name.as_bytes()).namespace, "redis.3");
     }
 
     #[test]
     fn every_life_of_every_key_has_an_id_of_its_own() {
         let names =
             ["", "short", "with a space in the middle", "with~a~tilde~in~the~middle", &"x".repeat(300)];
-        let made = key(0, b"short").id(0);
+        let made = Key::named(0, b"short").id(0);
         let all = names.into_iter().map(str::as_bytes).chain([&b"\xff\0"[..], made.as_bytes()]);
-        let ids: Vec<String> = all.flat_map(|name| (0..3).map(move |life| key(0, name).id(life))).collect();
+        let ids: Vec<String> =
+            all.flat_map(|name| (0..3).map(move |life| Key::named(0, name).id(life))).collect();
         assert_eq!(ids.iter().collect::<BTreeSet<_>>().len(), 21);
         assert!(
             ids.iter().all(|id| ID_BYTES.contains(&id.len()) && id.bytes().all(|b| b.is_ascii_graphic()))

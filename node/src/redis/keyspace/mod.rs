@@ -6,6 +6,7 @@
 //! first that is not over.
 
 mod aspnet;
+mod burst;
 mod content;
 mod document;
 mod events;
@@ -16,7 +17,7 @@ mod renew;
 mod rules;
 mod scan;
 mod spring;
-mod strings;
+mod string;
 mod write;
 
 use std::sync::Arc;
@@ -27,6 +28,7 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply as Answered;
 use tokio::sync::broadcast::Receiver;
 
+pub(super) use burst::{KeyBurst, LocatedKey};
 pub(super) use content::{Content, Edit, bytes_of};
 pub(super) use key::{DATABASES, Key};
 pub(super) use spring::notes_ends;
@@ -114,7 +116,8 @@ impl Keyspace {
 
     /// The key of this name in a database.
     pub(super) fn key(&self, database: u32, name: &Bytes) -> Key {
-        Key::new(self.namespace(0), database, name, self.rules.of(name))
+        let digest = |namespace: &str, id: &str| self.calls.locate(namespace, id).key.0;
+        Key::new(self.namespace(0), database, name, self.rules.of(name).clone(), digest)
     }
 
     /// The namespace of a database.
@@ -132,13 +135,13 @@ impl Keyspace {
         if key.rule.is_session() {
             let seen =
                 held.as_ref().map_or(Seen::Nothing, |held| Seen::of(held.life, &held.content(), &key.rule));
-            self.recent.remember(key, seen, self.clock.monotonic());
+            self.recent.remember(key.digest, seen, self.clock.monotonic());
         }
         if let Some(held) = &held
             && let Some(session) = AspNetSession::held(&held.content())
         {
             let seen = Seen::Value { life: held.life, hash: None, text: None };
-            self.recent.note(session.digest(key), seen, self.clock.monotonic());
+            self.recent.remember(session.digest(key), seen, self.clock.monotonic());
         }
         Ok(held)
     }
@@ -257,7 +260,7 @@ impl Keyspace {
 
     /// Ends the current life. False if there is none.
     pub(super) async fn end(&self, key: &Key) -> Answer<bool> {
-        self.recent.take(key, self.clock.monotonic());
+        self.recent.take(key.digest, self.clock.monotonic());
         let found = match self.held_now(key) {
             Some(held) => Ok(Found::Live(held)),
             None => self.find(key).await,
@@ -295,7 +298,7 @@ impl Keyspace {
 
     /// Has a key end after so many milliseconds. False if there is none.
     pub(super) async fn expire(&self, key: &Key, timeout_ms: u64) -> Answer<bool> {
-        self.recent.take(key, self.clock.monotonic());
+        self.recent.take(key.digest, self.clock.monotonic());
         let touch = |life| {
             Call::Touch(pb::TouchRequest {
                 namespace: key.namespace.clone(),

@@ -25,7 +25,7 @@ impl Keyspace {
         let edit = if key.rule.is_session() { None } else { whole(&write.edit, &held.content()) };
         let Some(edit) = edit else { return Ok(Err(refused)) };
         let ttl = if write.ttl == Ttl::Keep { Ttl::Ms(held.ttl_ms().max(1)) } else { write.ttl };
-        let begun = Write { key, edit, ttl, condition: Condition::None, returns_old: false };
+        let begun = Write { key, edit, ttl, condition: Condition::None };
         match self.begin(&begun, held.life + 1, Some(held.session.absolute_deadline_ms)).await? {
             Err(failure) if failure.reason() != Reason::SessionExists => Ok(Err(refused)),
             // Where it exists another request was quicker, and this one is made again in the new life.

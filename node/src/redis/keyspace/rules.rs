@@ -1,6 +1,6 @@
 //! PURE. How session libraries use their keys, told by how the keys begin.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use crate::config::{AfterDelete, PrefixConfig};
 
@@ -46,7 +46,7 @@ impl Rules {
     pub(super) fn new(configured: &[PrefixConfig]) -> Self {
         let known = known();
         let own = configured.iter().map(|prefix| {
-            let mut rule = find(&known, prefix.starts_with.as_bytes());
+            let mut rule = find(&known, prefix.starts_with.as_bytes()).clone();
             rule.after_delete = prefix.after_delete.unwrap_or(rule.after_delete);
             rule.is_json = prefix.json.unwrap_or(rule.is_json);
             rule.is_listed = prefix.listed;
@@ -59,7 +59,7 @@ impl Rules {
         Self(own.collect::<Vec<_>>().into_iter().chain(known).collect())
     }
 
-    pub(super) fn of(&self, name: &[u8]) -> Rule {
+    pub(super) fn of(&self, name: &[u8]) -> &Rule {
         find(&self.0, name)
     }
 }
@@ -84,14 +84,31 @@ fn principal_path(prefix: &str) -> Arc<[String]> {
 }
 
 /// The first rule that fits.
-fn find(rules: &[(String, Rule)], name: &[u8]) -> Rule {
-    let rule = rules.iter().find(|(prefix, _)| name.starts_with(prefix.as_bytes()));
-    let by_end = || Rule {
-        after_delete: known_by_end(name).unwrap_or_default(),
-        principal: if ends_in_uuid(name, b":sessions:") { principal_path(SPRING) } else { Arc::default() },
-        ..Rule::default()
-    };
-    rule.map_or_else(by_end, |(_, rule)| rule.clone())
+fn find<'r>(rules: &'r [(String, Rule)], name: &[u8]) -> &'r Rule {
+    static BY_END: LazyLock<[Rule; 4]> = LazyLock::new(|| {
+        let rule = |(after_delete, prefix)| Rule {
+            after_delete,
+            principal: principal_path(prefix),
+            ..Rule::default()
+        };
+        [
+            (AfterDelete::Never, SPRING),
+            (AfterDelete::Never, ""),
+            (AfterDelete::IfSeenAbsent, ""),
+            (AfterDelete::Always, ""),
+        ]
+        .map(rule)
+    });
+    if let Some((_, rule)) = rules.iter().find(|(prefix, _)| name.starts_with(prefix.as_bytes())) {
+        return rule;
+    }
+    let [spring, never, if_seen_absent, always] = &*BY_END;
+    match known_by_end(name).unwrap_or_default() {
+        AfterDelete::Never if ends_in_uuid(name, b":sessions:") => spring,
+        AfterDelete::Never => never,
+        AfterDelete::IfSeenAbsent => if_seen_absent,
+        AfterDelete::Always => always,
+    }
 }
 
 /// The keys of some libraries begin with the application's own name, and are told by how they end.

@@ -60,8 +60,6 @@ pub(in crate::redis) struct Write<'a> {
     pub(in crate::redis) edit: Edit,
     pub(in crate::redis) ttl: Ttl,
     pub(in crate::redis) condition: Condition,
-    /// [`Written`] is to have what there was before.
-    pub(in crate::redis) returns_old: bool,
 }
 
 /// What came of it.
@@ -69,7 +67,7 @@ pub(in crate::redis) struct Write<'a> {
 pub(in crate::redis) enum Written {
     /// It is made.
     Made {
-        /// What was there before, if that was asked for.
+        /// What was there before.
         before: Option<Held>,
     },
     /// The condition does not hold.
@@ -120,19 +118,16 @@ impl Keyspace {
     /// Makes a write.
     pub(in crate::redis) async fn write(&self, write: &Write<'_>) -> Answer<Written> {
         let (key, condition, now) = (write.key, write.condition, self.clock.monotonic());
-        let (mut rule, mut seen) = (key.rule.after_delete, self.recent.take(key, now));
+        let (mut rule, mut seen) = (key.rule.after_delete, self.recent.take(key.digest, now));
         let session = AspNetSession::written(&write.edit);
         if let Some(session) = session.filter(|_| rule == AfterDelete::Always) {
             // The key goes on after a logout, but not with the session that was read before.
-            seen = self.recent.noted(&session.digest(key), now);
+            seen = self.recent.newest(session.digest(key), now);
             rule = if seen.is_some() { AfterDelete::IfSeenAbsent } else { rule };
         }
         let is_logout = session.is_some_and(|session| session.is_empty);
         if let Ttl::Ms(timeout_ms) = write.ttl {
             self.events.will_expire(key, self.now_ms().saturating_add(timeout_ms));
-        }
-        if self.replace_string_now(write, seen.as_ref()) {
-            return Ok(Written::Made { before: None });
         }
         let is_known = condition == Condition::IfPresent
             || is_logout

@@ -1,12 +1,17 @@
 //! PURE. Reads commands: arrays of bulk strings, or a line that somebody has typed.
 
-use bytes::{Buf, Bytes, BytesMut};
+use std::collections::VecDeque;
+use std::ops::Range;
+
+use bytes::Bytes;
 
 /// A line that is longer is no command.
 const LINE_BYTES_MAX: usize = 64 << 10;
-
-/// A count may lie, so no more room is made for parts that have not come yet.
-const PARTS_EXPECTED_MAX: usize = 16;
+/// A longer number is no length. Without this bound, leading zeros could fill the buffer.
+const DIGITS_MAX: usize = 18;
+/// Room for so many parts is kept while a connection waits.
+const PARTS_KEPT: usize = 128;
+const RECEIVE_BYTES: usize = 12 << 10;
 
 /// What one command may have.
 #[derive(Clone, Copy, Debug)]
@@ -15,83 +20,127 @@ pub(in crate::redis) struct Limits {
     pub(in crate::redis) parts_max: usize,
     /// All parts together, in bytes.
     pub(in crate::redis) bytes_max: usize,
+    /// How many commands are read ahead under these limits.
+    pub(in crate::redis) commands_max: usize,
 }
 
-/// The command that is being read. Its bytes may come in any pieces.
+/// What was received and not yet carried out. The bytes may come in any pieces.
 #[derive(Debug, Default)]
 pub(in crate::redis) struct Reader {
-    parts: Vec<Bytes>,
+    input: Vec<u8>,
+    /// How much of it was read.
+    at: usize,
+    /// Places in `input`.
+    parts: Vec<Range<usize>>,
+    /// The whole commands, as places in `parts`.
+    commands: VecDeque<Range<usize>>,
+    /// Of the command after these: where in `parts` it begins, how many parts it lacks, and the length of the others.
+    first_part: usize,
     parts_left: usize,
-    /// The length of the part that comes next, once it is known.
-    part_bytes: Option<usize>,
     bytes: usize,
+    /// What is wrong behind the whole commands.
+    error: Option<String>,
 }
 
 impl Reader {
-    /// The next command, or none until more bytes have come.
+    /// Lets `receive` append what has come, once no whole command is left. A connection that waits between commands keeps
+    /// no buffer, so those at work use the same few, which stay in the CPU's cache.
+    pub(in crate::redis) fn receive<T>(&mut self, receive: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+        let done = self.parts.first().map_or(self.at, |part| part.start);
+        if done > 0 {
+            self.input.drain(..done);
+            self.parts.iter_mut().for_each(|part| *part = part.start - done..part.end - done);
+            self.at -= done;
+        }
+        self.input.reserve(RECEIVE_BYTES);
+        let received = receive(&mut self.input);
+        if self.input.is_empty() {
+            self.input = Vec::new();
+            self.parts.shrink_to(PARTS_KEPT);
+        }
+        received
+    }
+
+    /// Reads further commands unless some are left. False: there is none until more bytes have come.
     ///
     /// # Errors
     /// What comes is no command, or passes a limit; the text is the one that Redis has for it. Nothing after it can be
     /// understood.
-    pub(in crate::redis) fn next(
-        &mut self,
-        input: &mut BytesMut,
-        limits: Limits,
-    ) -> Result<Option<Vec<Bytes>>, String> {
-        loop {
-            if let Some(bytes) = self.part_bytes {
-                let Some(rest) = input.get(bytes..bytes + 2) else {
-                    input.reserve(bytes + 2 - input.len());
-                    return Ok(None);
-                };
-                if rest != b"\r\n" {
-                    return Err("Protocol error: a bulk string is longer than it says".to_owned());
-                }
-                // Copied, so that what is kept of it does not hold the whole buffer.
-                self.parts.push(Bytes::copy_from_slice(&input[..bytes]));
-                input.advance(bytes + 2);
-                (self.part_bytes, self.parts_left) = (None, self.parts_left - 1);
-                if self.parts_left == 0 {
-                    self.bytes = 0;
-                    return Ok(Some(std::mem::take(&mut self.parts)));
-                }
-                continue;
-            }
-            let Some((line, line_bytes)) = first_line(input)? else { return Ok(None) };
+    pub(in crate::redis) fn fill(&mut self, limits: Limits) -> Result<bool, String> {
+        if self.commands.is_empty() && self.error.is_none() {
+            self.parts.drain(..std::mem::take(&mut self.first_part));
+            self.error = self.read(limits).err();
+        }
+        if self.commands.is_empty() { self.error.clone().map_or(Ok(false), Err) } else { Ok(true) }
+    }
+
+    /// The commands that are left, each as its parts with the name first.
+    pub(in crate::redis) fn commands(&self) -> impl Iterator<Item = impl ExactSizeIterator<Item = &[u8]>> {
+        let part = |part: &Range<usize>| &self.input[part.clone()];
+        self.commands.iter().map(move |parts| self.parts[parts.clone()].iter().map(part))
+    }
+
+    /// The first commands are done.
+    pub(in crate::redis) fn skip(&mut self, commands: usize) {
+        self.commands.drain(..commands);
+    }
+
+    /// Takes a copy of the first command, so that what is kept of it does not hold the whole buffer.
+    pub(in crate::redis) fn take(&mut self) -> Vec<Bytes> {
+        let parts = &self.parts[self.commands.pop_front().unwrap_or_default()];
+        parts.iter().map(|part| Bytes::copy_from_slice(&self.input[part.clone()])).collect()
+    }
+
+    fn read(&mut self, limits: Limits) -> Result<(), String> {
+        while self.commands.len() < limits.commands_max {
+            let Some((line, line_bytes)) = first_line(&self.input[self.at..])? else { break };
+            let mut next = self.at + line_bytes;
             if self.parts_left > 0 {
-                self.part_bytes = Some(self.part_length(line, limits)?);
+                let part = next..next + self.part_length(line, limits)?;
+                match self.input.get(part.end..part.end + 2) {
+                    Some(b"\r\n") => {}
+                    Some(_) => return Err("Protocol error: a bulk string is longer than it says".to_owned()),
+                    None => break,
+                }
+                (next, self.bytes, self.parts_left) =
+                    (part.end + 2, self.bytes + part.len(), self.parts_left - 1);
+                self.parts.push(part);
             } else if line.first() == Some(&b'*') {
                 let count = number(line).filter(|count| *count <= limits.parts_max as i64);
                 let count = count.ok_or("Protocol error: invalid multibulk length")?;
-                // Redis takes an empty command for none.
-                self.parts_left = usize::try_from(count).unwrap_or(0);
-                self.parts.reserve(self.parts_left.min(PARTS_EXPECTED_MAX));
+                (self.parts_left, self.bytes) = (usize::try_from(count).unwrap_or(0), 0);
             } else {
-                self.parts = typed(line).ok_or("Protocol error: unbalanced quotes in request")?;
+                let line = self.at..self.at + line.len();
+                let parts =
+                    typed(&mut self.input, line).ok_or("Protocol error: unbalanced quotes in request")?;
+                self.parts.extend(parts);
             }
-            input.advance(line_bytes);
-            if self.parts_left == 0 && !self.parts.is_empty() {
-                return Ok(Some(std::mem::take(&mut self.parts)));
+            self.at = next;
+            // Redis takes an empty command for none.
+            if self.parts_left == 0 && self.first_part < self.parts.len() {
+                self.commands.push_back(self.first_part..self.parts.len());
+                self.first_part = self.parts.len();
             }
         }
+        Ok(())
     }
 
-    fn part_length(&mut self, line: &[u8], limits: Limits) -> Result<usize, String> {
+    #[inline(always)]
+    fn part_length(&self, line: &[u8], limits: Limits) -> Result<usize, String> {
         if line.first() != Some(&b'$') {
             let got = line.first().copied().unwrap_or(b' ').escape_ascii();
             return Err(format!("Protocol error: expected '$', got '{got}'"));
         }
         let length = number(line).and_then(|length| usize::try_from(length).ok());
         let length = length.filter(|length| self.bytes.saturating_add(*length) <= limits.bytes_max);
-        let length = length.ok_or_else(|| {
+        length.ok_or_else(|| {
             format!("Protocol error: invalid bulk length; a command has at most {} bytes", limits.bytes_max)
-        })?;
-        self.bytes += length;
-        Ok(length)
+        })
     }
 }
 
 /// A line without its end, and its length with it.
+#[inline(always)]
 fn first_line(input: &[u8]) -> Result<Option<(&[u8], usize)>, String> {
     let Some(end) = input.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') else {
         let is_too_long = input.len() >= LINE_BYTES_MAX;
@@ -103,25 +152,30 @@ fn first_line(input: &[u8]) -> Result<Option<(&[u8], usize)>, String> {
 
 /// The number behind the first byte of a line.
 fn number(line: &[u8]) -> Option<i64> {
-    std::str::from_utf8(line.get(1..)?).ok()?.parse().ok()
+    let (sign, digits) = match line.get(1..)? {
+        [b'-', digits @ ..] => (-1, digits),
+        [b'+', digits @ ..] | digits => (1, digits),
+    };
+    let add = |number, digit: &u8| digit.is_ascii_digit().then(|| 10 * number + i64::from(digit - b'0'));
+    (1..=DIGITS_MAX).contains(&digits.len()).then(|| Some(sign * digits.iter().try_fold(0, add)?))?
 }
 
 /// The parts of a line that somebody has typed, with `"…"` and `'…'` around those that have spaces. None if a quote is
-/// not closed.
-fn typed(line: &[u8]) -> Option<Vec<Bytes>> {
-    let (mut parts, mut part, mut quote) = (Vec::new(), None::<Vec<u8>>, None);
-    for byte in line {
-        match (quote, *byte) {
+/// not closed. The parts are moved to the front of the line, without their quotes.
+fn typed(input: &mut [u8], line: Range<usize>) -> Option<Vec<Range<usize>>> {
+    let (mut parts, mut start, mut end, mut quote) = (Vec::new(), None, line.start, None);
+    for at in line {
+        match (quote, input[at]) {
             (Some(open), byte) if byte == open => quote = None,
-            (None, b'"' | b'\'') => {
-                quote = Some(*byte);
-                part.get_or_insert_default();
+            (None, byte @ (b'"' | b'\'')) => (quote, start) = (Some(byte), start.or(Some(end))),
+            (None, byte) if byte.is_ascii_whitespace() => parts.extend(start.take().map(|start| start..end)),
+            (_, byte) => {
+                input[end] = byte;
+                (start, end) = (start.or(Some(end)), end + 1);
             }
-            (None, byte) if byte.is_ascii_whitespace() => parts.extend(part.take().map(Bytes::from)),
-            (_, byte) => part.get_or_insert_default().push(byte),
         }
     }
-    parts.extend(part.take().map(Bytes::from));
+    parts.extend(start.map(|start| start..end));
     quote.is_none().then_some(parts)
 }
 
@@ -131,7 +185,7 @@ mod tests {
 
     use super::*;
 
-    const LIMITS: Limits = Limits { parts_max: 9, bytes_max: 1_000 };
+    const LIMITS: Limits = Limits { parts_max: 9, bytes_max: 1_000, commands_max: 3 };
 
     fn encoded(command: &[Vec<u8>]) -> Vec<u8> {
         let mut bytes = format!("*{}\r\n", command.len()).into_bytes();
@@ -145,13 +199,13 @@ mod tests {
 
     /// All commands of some bytes that come in pieces, and what was wrong in the end.
     fn read(bytes: &[u8], piece: usize) -> (Vec<Vec<Bytes>>, Option<String>) {
-        let (mut reader, mut input, mut commands) = (Reader::default(), BytesMut::new(), Vec::new());
+        let (mut reader, mut commands) = (Reader::default(), Vec::new());
         for piece in bytes.chunks(piece) {
-            input.extend_from_slice(piece);
+            reader.receive(|input| input.extend_from_slice(piece));
             loop {
-                match reader.next(&mut input, LIMITS) {
-                    Ok(Some(command)) => commands.push(command),
-                    Ok(None) => break,
+                match reader.fill(LIMITS) {
+                    Ok(true) => commands.push(reader.take()),
+                    Ok(false) => break,
                     Err(error) => return (commands, Some(error)),
                 }
             }
@@ -191,6 +245,7 @@ mod tests {
             (b"*1\r\n:1\r\n", "expected '$', got ':'"),
             (b"*1\r\n$-1\r\n", "invalid bulk length"),
             (b"*1\r\n$1001\r\n", "invalid bulk length; a command has at most 1000 bytes"),
+            (b"*1\r\n$0000000000000000001\r\n", "invalid bulk length"),
             (b"*2\r\n$600\r\n", ""),
             (b"*1\r\n$1\r\nabc\r\n", "longer than it says"),
             (b"GET \"a\r\n", "unbalanced quotes"),
@@ -208,5 +263,16 @@ mod tests {
             |command: &[&'static str]| command.iter().map(|part| Bytes::from(*part)).collect::<Vec<_>>();
         assert_eq!(error, None);
         assert_eq!(commands, [parts(&["SET", "k", "two words", ""]), parts(&["GET", "k"]), parts(&["PING"])]);
+    }
+
+    #[test]
+    fn a_connection_that_waits_keeps_no_buffer() {
+        let mut reader = Reader::default();
+        reader.receive(|input| input.extend(b"PING\r\n*0\r\n\r\n"));
+        assert!(reader.fill(LIMITS).unwrap());
+        reader.skip(1);
+        assert!(!reader.fill(LIMITS).unwrap());
+        reader.receive(|_| ());
+        assert_eq!(reader.input.capacity(), 0);
     }
 }

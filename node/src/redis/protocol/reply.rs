@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 
 /// The version of the protocol that a connection speaks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,15 +52,20 @@ impl Reply {
         Self::Bulk(text.into())
     }
 
+    /// Appends bytes as [`Self::Bulk`] does.
+    pub(in crate::redis) fn write_bulk(bytes: &[u8], out: &mut Vec<u8>) {
+        put_bulk(out, b'$', bytes);
+    }
+
     /// Appends the reply to what is sent.
-    pub(in crate::redis) fn write(&self, version: Version, out: &mut BytesMut) {
+    pub(in crate::redis) fn write(&self, version: Version, out: &mut Vec<u8>) {
         match self {
             Self::Word(Cow::Borrowed(word)) => put_line(out, b'+', word.as_bytes()),
             // One line, whatever a script or a message has put there.
             Self::Word(Cow::Owned(text)) => put_line(out, b'+', text.replace(['\r', '\n'], " ").as_bytes()),
             Self::Error(message) => put_line(out, b'-', message.replace(['\r', '\n'], " ").as_bytes()),
             Self::Integer(number) => put_number(out, b':', *number),
-            Self::Bulk(bytes) => put_bulk(out, b'$', bytes),
+            Self::Bulk(bytes) => Self::write_bulk(bytes, out),
             Self::Nil if version == Version::Three => out.put_slice(b"_\r\n"),
             Self::Nil => out.put_slice(b"$-1\r\n"),
             Self::Array(items) => put_items(out, b'*', items, version),
@@ -87,22 +92,22 @@ impl Reply {
     }
 }
 
-fn put_items(out: &mut BytesMut, kind: u8, items: &[Reply], version: Version) {
+fn put_items(out: &mut Vec<u8>, kind: u8, items: &[Reply], version: Version) {
     put_number(out, kind, items.len());
     items.iter().for_each(|item| item.write(version, out));
 }
 
-fn put_number(out: &mut BytesMut, kind: u8, number: impl itoa::Integer) {
+fn put_number(out: &mut Vec<u8>, kind: u8, number: impl itoa::Integer) {
     put_line(out, kind, itoa::Buffer::new().format(number).as_bytes());
 }
 
-fn put_line(out: &mut BytesMut, kind: u8, line: &[u8]) {
-    out.put_u8(kind);
+fn put_line(out: &mut Vec<u8>, kind: u8, line: &[u8]) {
+    out.push(kind);
     out.put_slice(line);
     out.put_slice(b"\r\n");
 }
 
-fn put_bulk(out: &mut BytesMut, kind: u8, bytes: &[u8]) {
+fn put_bulk(out: &mut Vec<u8>, kind: u8, bytes: &[u8]) {
     put_number(out, kind, bytes.len());
     out.put_slice(bytes);
     out.put_slice(b"\r\n");
@@ -113,9 +118,9 @@ mod tests {
     use super::*;
 
     fn written(reply: &Reply, version: Version) -> String {
-        let mut out = BytesMut::new();
+        let mut out = Vec::new();
         reply.write(version, &mut out);
-        String::from_utf8(out.to_vec()).unwrap()
+        String::from_utf8(out).unwrap()
     }
 
     #[test]

@@ -165,18 +165,28 @@ impl<'a> Decoder<'a> {
         }
     }
 
+    /// A changed idle time-out, from where the login stands.
+    pub(crate) fn idle_timeout_ms(&mut self, sections: u8) -> Result<Register<u64>, DecodeError> {
+        Ok(self.ahead_at_idle_timeout(sections, |it| it.register(Self::duration_ms))?.unwrap_or_default())
+    }
+
     /// Looks ahead, from where the login stands, for a changed idle time-out: it is the first of
     /// the attributes, so only the login is passed over.
-    pub(crate) fn idle_timeout_ms(&mut self, sections: u8) -> Result<Register<u64>, DecodeError> {
+    #[inline(always)]
+    pub(crate) fn ahead_at_idle_timeout<T>(
+        &mut self,
+        sections: u8,
+        read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Option<T>, DecodeError> {
         if !Section::Attributes.is_in(sections) {
-            return Ok(Register::default());
+            return Ok(None);
         }
         let here = self.reader.clone();
         if Section::Auth.is_in(sections) {
             self.skip_auth()?;
         }
         let is_changed = self.reader.raw_name()?.0 == IDLE_TIMEOUT.as_bytes();
-        let changed = if is_changed { self.register(Self::duration_ms)? } else { Register::default() };
+        let changed = if is_changed { Some(read(self)?) } else { None };
         self.reader = here;
         Ok(changed)
     }

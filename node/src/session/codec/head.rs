@@ -72,6 +72,7 @@ pub(crate) fn read<'a>(reader: &mut Reader<'a>) -> Result<(Head<'a>, Origins), D
     Ok((Head { revoked, complete, namespace, created, absolute_deadline_ms, idle_timeout_ms }, origins))
 }
 
+#[inline(always)]
 fn read_time(reader: &mut Reader<'_>, unit: u8) -> Result<u64, DecodeError> {
     let unit_ms = UNITS_MS.get(usize::from(unit)).ok_or(DecodeError::Malformed("an unknown unit of time"))?;
     reader.varint()?.checked_mul(*unit_ms).ok_or(DecodeError::Malformed("a time beyond 64 bits"))

@@ -12,12 +12,13 @@ use crate::session::{Origin, ReplicaId, Root, Session, VersionVector};
 #[derive(Debug)]
 pub(crate) struct Origins {
     table: SmallVec<[Origin; 4]>,
+    /// Of those after the creator, whether anything has named them.
     used: SmallVec<[bool; 8]>,
 }
 
 impl Origins {
     pub(super) fn new(creator: Origin) -> Self {
-        Self { table: SmallVec::from_slice(&[creator]), used: SmallVec::new() }
+        Self { table: SmallVec::from_buf_and_len([creator; 4], 1), used: SmallVec::new() }
     }
 
     pub(super) fn of(session: &Session) -> Self {
@@ -60,26 +61,30 @@ impl Origins {
 
     #[inline(always)]
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        let mut table: SmallVec<[Origin; 4]> = SmallVec::new();
-        loop {
-            reader.item()?;
-            let head = reader.varint()?;
-            let replica = u16::try_from(head >> 1).ok();
-            let incarnation = u32::try_from(reader.varint()?).ok();
-            let (Some(replica), Some(incarnation)) = (replica, incarnation) else {
-                return Err(DecodeError::Malformed("an origin out of range"));
-            };
-            let origin = Origin { replica: ReplicaId(replica), incarnation };
-            let ordered = table.len() < 2 || table.last() < Some(&origin);
-            if !ordered || table.first() == Some(&origin) {
+        let (creator, mut has_more) = Self::read_one(reader)?;
+        let mut origins = Self::new(creator);
+        while has_more {
+            let origin;
+            (origin, has_more) = Self::read_one(reader)?;
+            if origin == creator || origins.table[1..].last() >= Some(&origin) {
                 return Err(DecodeError::Malformed("origins out of order"));
             }
-            table.push(origin);
-            if head & 1 == 0 {
-                let used = SmallVec::from_elem(false, table.len());
-                return Ok(Self { table, used });
-            }
+            origins.table.push(origin);
+            origins.used.push(false);
         }
+        Ok(origins)
+    }
+
+    /// An origin, and whether another one follows.
+    #[inline(always)]
+    fn read_one(reader: &mut Reader<'_>) -> Result<(Origin, bool), DecodeError> {
+        reader.item()?;
+        let head = reader.varint()?;
+        let (Ok(replica), Ok(incarnation)) = (u16::try_from(head >> 1), u32::try_from(reader.varint()?))
+        else {
+            return Err(DecodeError::Malformed("an origin out of range"));
+        };
+        Ok((Origin { replica: ReplicaId(replica), incarnation }, head & 1 == 1))
     }
 
     pub(crate) fn creator(&self) -> Origin {
@@ -90,12 +95,14 @@ impl Origins {
     pub(crate) fn get(&mut self, index: u64) -> Result<Origin, DecodeError> {
         let index = usize::try_from(index).unwrap_or(usize::MAX);
         let origin = self.table.get(index).ok_or(DecodeError::Malformed("an unknown origin"))?;
-        self.used[index] = true;
+        if let Some(other) = index.checked_sub(1) {
+            self.used[other] = true;
+        }
         Ok(*origin)
     }
 
     pub(crate) fn finish(&self) -> Result<(), DecodeError> {
-        let unused = self.used.iter().skip(1).any(|used| !used);
+        let unused = self.used.iter().any(|used| !used);
         if unused { Err(DecodeError::Malformed("an origin that nothing names")) } else { Ok(()) }
     }
 }

@@ -13,10 +13,9 @@ use super::decode::{Decoder, is_name};
 use super::encode::Encoder;
 use super::head::{self, Head};
 use super::origins::Origins;
-use super::read::Reader;
 use super::write::Writer;
 use super::{DecodeError, DecodeLimits, Section, Unread};
-use crate::session::{Dot, Name, Session, Value};
+use crate::session::{Dot, Name, Session, SessionView, Value};
 
 /// A longer record changes its length where it is. A shorter one is copied to its new size, which leaves no spare room.
 const RESIZED_BYTES_MIN: usize = 4 << 10;
@@ -54,25 +53,13 @@ pub(crate) struct Patch {
 impl<'r> Located<'r> {
     /// Finds attributes. None unless the record has all of them, and their names ascend.
     pub(crate) fn find<'n>(
-        record: &'r Bytes,
+        view: SessionView<'r>,
         names: impl Iterator<Item = &'n Name>,
-        limits: &DecodeLimits,
     ) -> Result<Option<Self>, DecodeError> {
-        let mut reader = Reader::new(record, limits.items_max);
-        let (head, origins) = head::read(&mut reader)?;
-        if head.revoked || !head.complete {
+        if view.has_ended() || !view.is_complete() || !Section::LastSeen.is_in(view.sections) {
             return Ok(None);
         }
-        let sections = Section::read(&mut reader)?;
-        if Section::Lapse.is_in(sections) || !Section::LastSeen.is_in(sections) {
-            return Ok(None);
-        }
-        let last_seen_at = reader.position();
-        let mut decoder = Decoder { reader, origins, created_ms: head.created.wall_ms() };
-        let last_seen_ms = decoder.last_seen_ms(sections)?;
-        let last_seen = last_seen_at..decoder.reader.position();
-        decoder.ids(sections)?;
-        decoder.replays(sections)?;
+        let SessionView { head, rest: mut decoder, sections, last_seen_ms, last_seen, .. } = view;
         if Section::Auth.is_in(sections) {
             decoder.skip_auth()?;
         }
@@ -169,7 +156,8 @@ impl Patch {
     pub(crate) fn of_fragment(record: &Bytes, fragment: &Session, limits: &DecodeLimits) -> Option<Self> {
         let body = super::excerpt::entries_alone(fragment)
             .filter(|it| it.counters.is_empty() && it.sets.is_empty())?;
-        let located = Located::find(record, body.attributes.keys(), limits).ok()??;
+        let located =
+            Located::find(SessionView::open(record, limits).ok()?, body.attributes.keys()).ok()??;
         if located.head != (Head { complete: true, ..Head::of(fragment) }) {
             return None;
         }

@@ -45,7 +45,10 @@ proptest! {
             let ctx = StepContext { dot, stamp, now_ms, shown, limits, unread: Unread::default() };
             let patched = overwrite(&record, &update, &ctx, &DecodeLimits::default());
             let stepped = step(Some(state.clone()), &Command::Update(update), &ctx);
-            if let Some((patch, fragment)) = patched {
+            if let Some(Overwrite::Nothing) = patched {
+                prop_assert!(stepped.as_ref().unwrap().fragment.is_none());
+            }
+            if let Some(Overwrite::Patch(patch, fragment)) = patched {
                 let stepped = stepped.as_ref().unwrap();
                 prop_assert_eq!(applied(&patch, &record), stepped.state.encode());
                 prop_assert_eq!(Some(fragment), stepped.fragment.as_ref().map(Session::encode));
@@ -75,7 +78,9 @@ fn the_second_write_of_an_attribute_is_a_patch_at_the_writer_and_at_replicas() {
     let (limits, decode, now_ms) = (&limits(), DecodeLimits::default(), T0_MS + 2);
     let (shown, unread) = (SecretHash::FIRST, Unread::default());
     let ctx = StepContext { dot: dot(3), stamp: stamp(now_ms), now_ms, shown, limits, unread };
-    let (patch, fragment) = overwrite(&record, &update, &ctx, &decode).unwrap();
+    let Some(Overwrite::Patch(patch, fragment)) = overwrite(&record, &update, &ctx, &decode) else {
+        panic!("no patch")
+    };
     let merge = Patch::of_fragment(&record, &Session::decode(&fragment, &decode).unwrap(), &decode).unwrap();
     assert_eq!(applied(&patch, &record), applied(&merge, &record));
     let place = record.as_ptr();

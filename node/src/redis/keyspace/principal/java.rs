@@ -3,7 +3,7 @@
 
 use std::rc::Rc;
 
-use super::{ATTRIBUTES, NAME_KEY, USERNAME};
+use super::{ATTRIBUTES, NAME_KEY, SAML_INDEXES, SAML_NAME, USERNAME};
 
 /// `STREAM_MAGIC` and `STREAM_VERSION`.
 pub(super) const MAGIC: &[u8] = &[0xac, 0xed, 0, 5];
@@ -207,7 +207,9 @@ impl<'a> Stream<'a> {
     }
 
     fn name(&self, user: Value) -> Option<String> {
-        let name = self.field(user, USERNAME).or_else(|| self.oauth_name(user)).unwrap_or(user);
+        let of_saml = || self.field(user, SAML_INDEXES).and(self.field(user, SAML_NAME));
+        let name =
+            self.field(user, USERNAME).or_else(|| self.oauth_name(user)).or_else(of_saml).unwrap_or(user);
         // `Integer` and `Long` have their number in this field.
         match self.field(name, "value").unwrap_or(name) {
             Value::Number(number) => Some(number.to_string()),

@@ -13,7 +13,7 @@ const DJANGO: Place = (":1:django.contrib.sessions.cacheabc", VALUE);
 const SPRING: Place = ("spring:session:sessions:abc", "sessionAttr:SPRING_SECURITY_CONTEXT");
 const OWN_NAMESPACE: Place = ("shop:sessions:0b5b0a3e-3a0c-4f0b-9e0a-6d1c1c1c1c1c", SPRING.1);
 
-const SAMPLES: [(Place, &[u8], &str); 7] = [
+const SAMPLES: [(Place, &[u8], &str); 10] = [
     (DJANGO, include_bytes!("samples/django-2.pickle"), "42"),
     (DJANGO, include_bytes!("samples/django-5.pickle"), "42"),
     (DJANGO, b"\x80\x05}\x94.", ""),
@@ -21,6 +21,9 @@ const SAMPLES: [(Place, &[u8], &str); 7] = [
     (SPRING, include_bytes!("samples/user.ser"), "ädå😀"),
     (OWN_NAMESPACE, include_bytes!("samples/oauth.ser"), "4711"),
     (SPRING, br#"{"authentication":{"principal":{"username":"ada"}}}"#, "ada"),
+    (SPRING, include_bytes!("samples/saml.ser"), "ada@example.com"),
+    (SPRING, br#"{"authentication":{"principal":{"name":"ada","sessionIndexes":[]}}}"#, "ada"),
+    (SPRING, br#"{"authentication":{"principal":{"name":"Ada","id":7}}}"#, ""),
 ];
 
 fn user((key, attribute): Place, value: &[u8]) -> Option<String> {
