@@ -232,3 +232,15 @@ pub(crate) async fn eventually<F: Future<Output = bool>>(what: &str, mut holds: 
         tokio::task::yield_now().await;
     }
 }
+
+/// Waits until these nodes have a link to each of their peers. A node is ready before that, and until then a call that
+/// needs other replicas may fail: a replica without a link is not waited for.
+pub(crate) async fn await_links(client: &Client, addresses: &[String]) {
+    for address in addresses {
+        eventually("the nodes are linked", || async {
+            let status = client.status(address, false).await;
+            status.is_ok_and(|it| !it.peers.is_empty() && it.peers.iter().all(|peer| peer.connected))
+        })
+        .await;
+    }
+}

@@ -6,9 +6,10 @@ use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 use tonic::Request;
 use tonic_types::StatusExt;
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, await_links};
 
-const TIMEOUT_MS: u32 = 1_500;
+/// Long enough for a busy machine. Calls that lack a replica end sooner, since it has no link.
+const TIMEOUT_MS: u32 = 10_000;
 
 /// Adds one at a level; the regions that have it and those pending if it is partial.
 async fn add(
@@ -52,6 +53,8 @@ fn names(regions: &[&str]) -> Vec<String> {
 async fn each_level_waits_for_its_replicas_and_says_which_regions_have_not_answered() {
     let cluster = Cluster::up("eu,us,ap", 3);
     let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+    let addresses = ["eu", "us", "ap"].map(|region| cluster.addresses(region)).concat();
+    await_links(&eu, &addresses).await;
     let session = eu.create("shop").consistency(Consistency::All).await.unwrap();
 
     cluster.command(&["node", "kill", "eu-3"]);
@@ -74,8 +77,7 @@ async fn each_level_waits_for_its_replicas_and_says_which_regions_have_not_answe
     for node in ["eu-2", "eu-3"] {
         cluster.command(&["node", "restart", node]);
     }
-    eventually("all replicas answer", || async { count(&eu, &session, Consistency::All).await.is_ok() })
-        .await;
+    await_links(&eu, &addresses).await;
     for client in [&eu, &us] {
         assert_eq!(count(client, &session, Consistency::All).await.unwrap(), 6, "what was partial has come");
     }

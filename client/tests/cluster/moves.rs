@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use sojourn_client::{Changes, Client, Consistency, SessionId};
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, await_links, eventually};
 use crate::identities;
 use crate::newcomer::Newcomer;
 
@@ -96,11 +96,5 @@ async fn all_nodes_move_at_once_and_find_each_other_and_a_client_finds_them_by_i
         })
         .await;
     }
-    for address in &addresses {
-        eventually("the nodes are linked", || async {
-            let status = client.status(address, false).await.unwrap();
-            status.peers.iter().all(|peer| peer.connected)
-        })
-        .await;
-    }
+    await_links(&client, &addresses).await;
 }
