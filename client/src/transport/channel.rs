@@ -26,7 +26,7 @@ const HEADER_LIST_BYTES_MAX: u32 = 16 << 10;
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
-type SecureStream = TokioIo<TlsStream<Box<dyn Connection>>>;
+type SecureStream = TlsStream<Box<dyn Connection>>;
 
 /// Makes channels to nodes.
 pub(crate) struct Dialer {
@@ -74,9 +74,8 @@ impl Dialer {
             let tls = credentials.read().towards(expected.clone());
             async move {
                 let tls = TlsConnector::from(Arc::new(tls.map_err(io::Error::other)?));
-                let secure = connect(&*connector, &tls, &target);
-                let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no connection in time"));
-                tokio::time::timeout(limit, secure).await.unwrap_or_else(late).map_err(|error| {
+                let secure = sojourn_net::redial_if_stale(limit, || connect(&*connector, &tls, &target));
+                secure.await.map(TokioIo::new).map_err(|error| {
                     io::Error::new(error.kind(), format!("cannot connect to {target}: {error}"))
                 })
             }
@@ -86,7 +85,7 @@ impl Dialer {
 
 async fn connect(connector: &dyn Connector, tls: &TlsConnector, target: &str) -> io::Result<SecureStream> {
     let stream = connector.connect(target).await?;
-    Ok(TokioIo::new(tls.connect(server_name(target), stream).await?))
+    tls.connect(server_name(target), stream).await
 }
 
 fn endpoint() -> Endpoint {

@@ -3,6 +3,8 @@
 
 mod address;
 mod connect;
+mod redial;
 
 pub use address::{check_address, split_address};
 pub use connect::{connect, connect_first};
+pub use redial::redial_if_stale;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
-use sojourn_net::split_address;
+use sojourn_net::{redial_if_stale, split_address};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -118,9 +118,9 @@ impl PeerChannels for TlsChannels {
 impl Dialer {
     fn channel(self: Arc<Self>, address: String, expect: PeerExpectation) -> Channel {
         let limits = &self.limits;
+        let timeout = Duration::from_millis(limits.connect_timeout_ms);
         // The URI only names the authority of requests; the connector below dials `address`.
         let endpoint = Endpoint::from_static("http://peer.sojourn.internal")
-            .connect_timeout(Duration::from_millis(limits.connect_timeout_ms))
             .initial_stream_window_size(limits.stream_window_bytes)
             .initial_connection_window_size(limits.connection_window_bytes)
             .http2_max_header_list_size(limits.header_list_bytes_max)
@@ -129,7 +129,7 @@ impl Dialer {
             .keep_alive_while_idle(true);
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_: Uri| {
             let (dialer, address, expect) = (self.clone(), address.clone(), expect.clone());
-            async move { dialer.connect(&address, &expect).await.map(TokioIo::new) }
+            async move { redial_if_stale(timeout, || dialer.connect(&address, &expect)).await.map(TokioIo::new) }
         }))
     }
 

@@ -11,6 +11,7 @@ use sojourn_node::transport::{
 };
 use sojourn_proto::membership::v1::RaftRequest;
 use sojourn_proto::membership::v1::membership_service_client::MembershipServiceClient;
+use tokio::net::{TcpListener, TcpStream};
 use tonic::service::Routes;
 use tonic::{Code, Status};
 use tonic_health::pb::HealthCheckRequest;
@@ -78,6 +79,31 @@ async fn nodes_and_clients_of_the_cluster_are_served() {
     let channels = world.channels(&files, "dev", &client());
     world.check(&channels, PeerExpectation::AnyNode).await.unwrap();
     world.check(&channels, eu("eu-1")).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_call_that_was_dropped_while_it_connected_does_not_fail_the_next_one() {
+    let world = World::new(TransportLimits::default()).await;
+    let files = world.authority.issue("eu-2", &["sojourn://dev/node/eu/eu-2"]);
+    let relay = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let channels = world.channels(&files, "dev", &node("eu-2"));
+    let mut health =
+        HealthClient::new(channels.channel(&relay.local_addr().unwrap().to_string(), eu("eu-1")));
+    tokio::select! {
+        _ = health.check(HealthCheckRequest::default()) => panic!("nobody has answered"),
+        accepted = relay.accept() => drop(accepted),
+    }
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(60)).await;
+    tokio::time::resume();
+    let pass_on = async {
+        let (mut caller, _) = relay.accept().await?;
+        tokio::io::copy_bidirectional(&mut caller, &mut TcpStream::connect(&world.address).await?).await
+    };
+    tokio::select! {
+        answer = health.check(HealthCheckRequest::default()) => assert!(answer.is_ok(), "{answer:?}"),
+        ended = pass_on => panic!("{ended:?}"),
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,98 @@
+//! Keeps an attempt to connect that one call has given up from failing a later call.
+//!
+//! A tonic channel polls its attempt only while a call waits for it. If that call is dropped, the attempt is suspended, and
+//! the next call resumes it, be it hours later. By then its time is over or the peer has closed the socket, and that call
+//! would fail although the peer is well.
+
+use std::io;
+use std::pin::pin;
+use std::time::Duration;
+
+use futures::FutureExt;
+use tokio::io::{AsyncBufRead, AsyncBufReadExt};
+
+/// An attempt asks to be polled this often. It was suspended if that happens later by as much again.
+const TICK: Duration = Duration::from_millis(100);
+
+/// The connection that `attempt` makes within `timeout`. An attempt that was suspended counts only if its connection is
+/// open; otherwise another one follows. It is not simply dropped, so that short calls get a slow connection in the end.
+///
+/// # Errors
+/// An attempt that was not suspended has failed, or has taken too long.
+pub async fn redial_if_stale<Stream, Attempt>(
+    timeout: Duration,
+    attempt: impl Fn() -> Attempt,
+) -> io::Result<Stream>
+where
+    Stream: AsyncBufRead + Unpin,
+    Attempt: Future<Output = io::Result<Stream>>,
+{
+    loop {
+        let (outcome, was_suspended) = watched(tokio::time::timeout(timeout, attempt())).await;
+        let late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "no connection in time"));
+        let mut outcome = outcome.unwrap_or_else(late);
+        if !was_suspended || outcome.as_mut().is_ok_and(is_open) {
+            return outcome;
+        }
+    }
+}
+
+/// The output of a future, and whether it was suspended. By the timers' own clock, which a simulation controls.
+async fn watched<T>(future: impl Future<Output = T>) -> (T, bool) {
+    let (mut future, mut was_suspended) = (pin!(future), false);
+    loop {
+        let due = tokio::time::sleep(TICK).deadline();
+        let output = tokio::time::timeout_at(due, &mut future).await;
+        was_suspended |= due.elapsed() > TICK;
+        if let Ok(output) = output {
+            return (output, was_suspended);
+        }
+    }
+}
+
+/// Takes no byte from the stream.
+fn is_open(stream: &mut (impl AsyncBufRead + Unpin)) -> bool {
+    stream.fill_buf().now_or_never().is_none_or(|read| read.is_ok_and(|bytes| !bytes.is_empty()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_secs(5);
+
+    /// What the peer has sent on the connection that is given. The first attempt takes so many round trips of a second,
+    /// and ends with what its peer has sent; none if it is refused.
+    async fn dial(round_trips: u32, first: Option<&'static str>, suspended_s: u64) -> Option<&'static str> {
+        let is_first = Cell::new(true);
+        let mut dialing = pin!(redial_if_stale(TIMEOUT, || async {
+            if !is_first.replace(false) {
+                return Ok(&b"second"[..]);
+            }
+            for _ in 0..round_trips {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            first.map(str::as_bytes).ok_or(io::ErrorKind::ConnectionRefused.into())
+        }));
+        assert!((&mut dialing).now_or_never().is_none());
+        tokio::time::advance(Duration::from_secs(suspended_s)).await;
+        dialing.await.ok().map(|sent| str::from_utf8(sent).unwrap())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_suspended_attempt_counts_only_if_its_connection_is_open() {
+        assert_eq!(dial(2, Some("first"), 1).await, Some("first"));
+        assert_eq!(dial(2, None, 1).await, Some("second"), "refused");
+        assert_eq!(dial(2, Some(""), 1).await, Some("second"), "closed");
+        assert_eq!(dial(2, Some("first"), 3_600).await, Some("second"), "its time is over");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_attempt_that_a_call_waits_for_is_the_only_one() {
+        assert_eq!(dial(2, Some("first"), 0).await, Some("first"));
+        assert_eq!(dial(2, None, 0).await, None, "refused");
+        assert_eq!(dial(9, Some("first"), 0).await, None, "too slow");
+    }
+}
