@@ -69,7 +69,9 @@ impl Burst<'_> {
         show: impl FnOnce(&mut SessionView<'_>) -> Option<T>,
     ) -> Option<T> {
         let (coordinator, policy) = (self.coordinator, &self.in_force.policy);
-        if !self.served.contains(target.partition) || !self.reads_here() {
+        if !self.served.contains(target.partition)
+            || ReadOptions::default().level(policy) != Consistency::LocalOne
+        {
             return None;
         }
         let shown = coordinator.engine.inspect_now(target.key, |state| {
@@ -113,7 +115,7 @@ impl Burst<'_> {
         update: impl FnOnce(&mut SessionView<'_>, &str) -> Option<Update>,
     ) -> Option<()> {
         let coordinator = self.coordinator;
-        if !self.served.contains(target.partition) || !self.reads_here() {
+        if !self.served.contains(target.partition) {
             return None;
         }
         if self.writer.is_none() {
@@ -129,10 +131,6 @@ impl Burst<'_> {
             update(&mut view, principal)
         });
         is_made.then_some(())
-    }
-
-    fn reads_here(&self) -> bool {
-        ReadOptions::default().level(&self.in_force.policy) == Consistency::LocalOne
     }
 }
 

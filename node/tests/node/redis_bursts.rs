@@ -1,11 +1,17 @@
 //! Commands of Redis clients that arrive together.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
+use sojourn_node::env::{Clock, Environment, SystemClock};
+use sojourn_proto::directory::v1 as directory;
+use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
 use sojourn_proto::session::v1 as pb;
 
-use crate::redis::{Redis, listening};
+use crate::redis::{Redis, listening, two_regions};
 use crate::support::nodes::{World, free_address};
 
 const COMMANDS: [(&str, u32); 12] = [
@@ -56,4 +62,51 @@ async fn a_burst_answers_and_keeps_what_a_transaction_does() {
         };
         assert_eq!(kept("redis").await, kept("redis.1").await, "{lines:#?}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reads_and_writes_each_have_their_own_level_of_the_policy() {
+    let (_world, addresses, mut nodes) = two_regions().await;
+    let mut redis = Redis::connect(&addresses[0]).await;
+    assert_eq!(redis.ask("SET sess:a one EX 600").await, "OK");
+    let policy =
+        Some(directory::Policy { read_consistency: Some(pb::Consistency::All.into()), ..Default::default() });
+    let set = directory::SetPolicyRequest { namespace: "redis".into(), policy, ..Default::default() };
+    DirectoryServiceClient::new(nodes[0].channel.clone()).set_policy(set).await.unwrap();
+    assert_eq!(redis.ask("GET sess:a").await, "one");
+    nodes.remove(1).stop().await;
+    redis.assert_all(&[("SET sess:a more EX 600", "OK"), ("EXPIRE sess:a 900", "1")]).await;
+    let read = redis.ask("GET sess:a").await;
+    assert!(read.contains("READ_CONSISTENCY_NOT_REACHED"), "{read}");
+}
+
+/// A clock by which a client never earns another call.
+struct Stopped {
+    wall_ms: u64,
+}
+
+impl Clock for Stopped {
+    fn wall_ms(&self) -> u64 {
+        self.wall_ms
+    }
+
+    fn monotonic(&self) -> Duration {
+        Duration::ZERO
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_command_counts_once_against_the_limit_whether_or_not_a_burst_answers_it() {
+    let (world, address) = (World::new(&[("eu", "eu-1")]), free_address());
+    let grants = world.dir().join("grants.toml");
+    let text = "grant = [{ client = 'shop', roles = ['operate'] }, { client = 'default', namespaces = ['redis'], roles = ['app'] }]
+        limit = [{ client = 'default', calls_per_second_max = 5 }]";
+    std::fs::write(&grants, text).unwrap();
+    let clock = Arc::new(Stopped { wall_ms: SystemClock::new().wall_ms() });
+    let more = format!("[access]\ngrants_file = '{}'\n{}", grants.display(), listening(&address));
+    let _node = world.start_in(Environment { clock, ..Environment::real() }, 0, &more).await;
+    let lines = ["SET a 1", "GET a", "SET b 1", "SET a 2", "GET a", "GET a"].map(str::to_owned);
+    let replies = Redis::connect(&address).await.ask_together(&lines).await;
+    assert_eq!(replies[..5], ["OK", "1", "OK", "OK", "2"]);
+    assert!(replies[5].contains("TOO_MANY_CALLS"), "{replies:?}");
 }
