@@ -133,6 +133,7 @@ impl Index {
     pub(in crate::engine) fn forget_before(&mut self, block: u64) {
         self.spans.retain(|_, spans| {
             spans.retain_mut(|span| span.keep_from(block));
+            spans.shrink_to_fit();
             !spans.is_empty()
         });
     }

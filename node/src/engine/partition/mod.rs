@@ -65,12 +65,12 @@ pub(super) struct PartitionState {
     stored_keys: StoredKeys,
     /// The last key that eviction has looked at.
     hand: Option<Key>,
-    /// Records changed since the last checkpoint began.
-    dirty: BTreeSet<Key>,
+    /// Records changed since the last checkpoint began: the slots that are [`Slot::dirty`].
+    dirty: Vec<Key>,
     dirty_bytes: usize,
     deltas: Deltas,
     /// Records that the current checkpoint is writing to the store.
-    flushing: BTreeSet<Key>,
+    flushing: Vec<Key>,
     /// Records with writes that came in a peer's state. The log does not hold these, so only a
     /// checkpoint makes them durable.
     unlogged: BTreeSet<Key>,
@@ -111,10 +111,10 @@ impl PartitionState {
             evicted: Evicted::default(),
             stored_keys: StoredKeys::new(metadata.digest.records),
             hand: None,
-            dirty: BTreeSet::new(),
+            dirty: Vec::new(),
             dirty_bytes: 0,
             deltas: Deltas::default(),
-            flushing: BTreeSet::new(),
+            flushing: Vec::new(),
             unlogged: BTreeSet::new(),
             metadata_changed: false,
             lost: metadata.partial.iter().map(|key| (*key, seen.clone())).collect(),
@@ -280,7 +280,7 @@ impl PartitionState {
             // It counts already, as large as it was then.
             self.dirty_bytes = self.dirty_bytes.saturating_sub(bytes_before);
         } else {
-            self.dirty.insert(key);
+            self.dirty.push(key);
         }
         self.metadata_changed = true;
     }

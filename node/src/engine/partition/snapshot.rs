@@ -40,8 +40,9 @@ impl PartitionState {
         }
         self.metadata_changed = false;
         self.flushing = std::mem::take(&mut self.dirty);
+        self.flushing.sort_unstable();
         if planted!(CheckpointAheadOfRecords) {
-            self.dirty.extend(self.flushing.pop_last());
+            self.dirty.extend(self.flushing.pop());
         }
         self.dirty_bytes = 0;
         let digest = self.digest();
@@ -70,10 +71,7 @@ impl PartitionState {
             self.deltas.written(&key, entries);
         }
         for key in std::mem::take(&mut self.flushing) {
-            if self.dirty.contains(&key) {
-                continue;
-            }
-            let Some(slot) = self.slots.get_mut(&key) else { continue };
+            let Some(slot) = self.slots.get_mut(&key).filter(|slot| !slot.dirty) else { continue };
             slot.pinned = false;
             // Frees the reference count that the checkpoint's clone has allocated.
             if let Some(state) = slot.state.take_if(|state| state.is_unique()) {
@@ -87,8 +85,7 @@ impl PartitionState {
 
     /// What a checkpoint has written is synced.
     pub(in crate::engine) fn checkpoint_synced(&mut self) {
-        let dirty = &self.dirty;
-        self.unlogged.retain(|key| dirty.contains(key));
+        self.unlogged.retain(|key| self.slots.get_mut(key).is_some_and(|slot| slot.dirty));
     }
 
     /// The oldest log block that a restart would need for this partition.

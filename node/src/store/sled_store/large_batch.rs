@@ -17,8 +17,9 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 use super::super::files::{io, sync_directory};
 use super::super::{Batch, Change, StoreError, Tree};
 
-/// A batch with more bytes is applied in pieces.
-const LARGE_BYTES: usize = 2 << 20;
+/// A batch with more bytes is applied in pieces. What sled holds during a batch leaves gaps between the cached records,
+/// which stay: with batches of 1.5 MB a tenth of a node's memory.
+const LARGE_BYTES: usize = 512 << 10;
 const HASH_BYTES: usize = 16;
 
 /// A start counts the pieces that were applied before a crash, perhaps by another release. So each size of pieces has a
@@ -160,8 +161,9 @@ mod tests {
         keep(&path, 17, &batch).unwrap();
         let (after, read) = kept(&path).unwrap().unwrap();
         assert!(after == 17 && read.changes == batch.changes);
+        assert!(pieces(batch.clone(), CURRENT).all(|piece| !is_large(&piece)));
         let pieces: Vec<Batch> = pieces(batch.clone(), BEFORE_FORMAT_5).collect();
-        assert!(pieces.len() == 4 && pieces.iter().all(|piece| !is_large(piece)));
+        assert_eq!(pieces.len(), 4);
         assert!(pieces.into_iter().flat_map(|piece| piece.changes).eq(batch.changes));
 
         let mut bytes = fs::read(&path).unwrap();
