@@ -133,13 +133,11 @@ impl Log {
 
 fn write(store: &dyn Store, work: &Work) -> Result<Vec<u64>, StoreError> {
     let mut sizes = Vec::with_capacity(work.blocks.len());
-    let mut batch = Batch::default();
+    // One at a time: then a block stays in the CPU's cache while it is hashed, sealed and written.
     for block in &work.blocks {
-        let bytes = block.encode();
+        let (mut batch, bytes) = (Batch::default(), block.encode());
         sizes.push(bytes.len() as u64);
         batch.put(Tree::Log, BlockKey(block.number).encode(), bytes);
-    }
-    if !batch.changes.is_empty() {
         store.apply(batch)?;
     }
     if work.sync {

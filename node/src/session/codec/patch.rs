@@ -17,12 +17,6 @@ use super::write::Writer;
 use super::{DecodeError, DecodeLimits, Section, Unread};
 use crate::session::{Dot, Name, Session, SessionView, Value};
 
-/// A longer record changes its length where it is. A shorter one is copied to its new size, which leaves no spare room.
-const RESIZED_BYTES_MIN: usize = 4 << 10;
-
-/// The spare room that such a record may have.
-const SPARE_BYTES_MAX: usize = 64;
-
 /// For each origin its highest dot, origins ascending.
 type Clock = SmallVec<[Dot; 2]>;
 
@@ -184,9 +178,7 @@ impl Patch {
     /// Changes the record that it was made for. Whoever else holds that record keeps it as it was.
     pub(crate) fn apply(&self, record: Bytes) -> Bytes {
         let bytes = self.patched_bytes(&record);
-        let is_in_place =
-            bytes >= RESIZED_BYTES_MIN || self.splices.iter().all(|(old, new)| old.len() == new.len());
-        if is_in_place && record.is_unique() {
+        if record.is_unique() {
             let mut record = Vec::from(record);
             record.reserve_exact(bytes.saturating_sub(record.len()));
             for (old, new) in self.splices.iter().rev() {
@@ -198,8 +190,8 @@ impl Patch {
                 }
                 record[old.start..end].copy_from_slice(&self.bytes[new.clone()]);
             }
-            record.shrink_to(bytes + SPARE_BYTES_MAX);
-            return record.into();
+            // Within one of the allocator's size classes nothing moves.
+            return record.into_boxed_slice().into();
         }
         let (mut out, mut copied) = (Vec::with_capacity(bytes), 0);
         for (old, new) in &self.splices {
