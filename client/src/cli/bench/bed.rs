@@ -153,14 +153,18 @@ impl Bed {
 
     /// Memory of all node processes that is in RAM, in bytes, if they were started here.
     pub(crate) async fn process_bytes(&self) -> Option<u64> {
+        self.counted(proc::resident_bytes).await
+    }
+
+    /// The sum of what the system counts for each node process, if they were started here.
+    pub(crate) async fn counted(&self, count: fn(u32) -> Option<u64>) -> Option<u64> {
         let reports = self.cluster.as_ref()?.report().await;
-        reports.iter().map(|node| proc::resident_bytes(node.pid?)).sum()
+        reports.iter().map(|node| count(node.pid?)).sum()
     }
 
     /// Bytes that all node processes have had written to the disk so far, if they were started here.
     pub(crate) async fn written_bytes(&self) -> Option<u64> {
-        let reports = self.cluster.as_ref()?.report().await;
-        reports.iter().map(|node| proc::written_bytes(node.pid?)).sum()
+        self.counted(proc::written_bytes).await
     }
 
     /// Stops the first node and starts it again with its data.

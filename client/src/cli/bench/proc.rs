@@ -10,7 +10,12 @@ pub(crate) fn cpu_us(pid: u32) -> Option<u64> {
 
 /// Memory of a process that is in RAM, in bytes; none without `/proc`.
 pub(crate) fn resident_bytes(pid: u32) -> Option<u64> {
-    parse_resident(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?)
+    parse_memory(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "VmRSS:")
+}
+
+/// The same without the pages of its program, which the system takes away and brings back at any time.
+pub(crate) fn anonymous_bytes(pid: u32) -> Option<u64> {
+    parse_memory(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "RssAnon:")
 }
 
 /// Bytes that a process has had written to the disk so far; none without `/proc`.
@@ -27,8 +32,8 @@ fn parse_cpu(stat: &str) -> Option<u64> {
     Some((user + system) * TICK_US)
 }
 
-fn parse_resident(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+fn parse_memory(status: &str, field: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
     let kib: u64 = line.split_ascii_whitespace().next()?.parse().ok()?;
     Some(kib * 1024)
 }
@@ -46,6 +51,6 @@ mod tests {
         assert_eq!(parse_cpu("7 (a b) c) S 1 2 3 4 5 6 7 8 9 10 250 50 0 0 20"), Some(3_000_000));
         assert_eq!(parse_cpu("7 (a) S 1"), None);
         assert_eq!(parse_written("rchar: 5\nwrite_bytes: 4096\ncancelled_write_bytes: 7\n"), Some(4_096));
-        assert_eq!(parse_resident("Name:\ta\nVmRSS:\t    12 kB\nRssAnon:\t 1 kB\n"), Some(12 * 1024));
+        assert_eq!(parse_memory("Name:\ta\nVmRSS:\t    12 kB\nRssAnon:\t 1 kB\n", "VmRSS:"), Some(12 * 1024));
     }
 }

@@ -1,10 +1,11 @@
 //! Memory of a node that has all its sessions cached, beside that of Redis with the same content.
 
 use super::CHECKPOINT;
-use super::redis::Redis;
+use super::redis::{Persistence, Redis};
 use crate::cli::args::BenchArgs;
 use crate::cli::bench::LOAD_REGIONS;
 use crate::cli::bench::bed::Bed;
+use crate::cli::bench::proc;
 use crate::cli::bench::report::Report;
 use crate::cli::bench::sessions::{self, Content, Users};
 use crate::cli::cluster::EngineSection;
@@ -21,7 +22,7 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     let (client, count) = (bed.client(bed.region()).await?, args.sessions.max(SESSIONS_MIN));
     let content = Content { fields: args.fields, value_bytes: args.value_bytes };
     sessions::create(&client, content, count as usize, args.callers as usize, Users::Each).await?;
-    let redis = Redis::start(bed.state()).await?;
+    let redis = Redis::start(bed.state(), Persistence::None).await?;
     if let Some(redis) = &redis {
         redis.fill(count, content).await?;
     }
@@ -30,7 +31,7 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     let a_session = |bytes: u64| bytes as f64 / f64::from(count);
     if let Some(own) = bed.process_bytes().await.map(a_session) {
         report.figure(&format!("whole process, for each of {count} cached sessions"), own, "bytes", "");
-        if let Some(redis) = redis.and_then(|redis| redis.process_bytes()).map(a_session) {
+        if let Some(redis) = redis.and_then(|redis| redis.counted(proc::resident_bytes)).map(a_session) {
             report.figure("  the same of Redis", redis, "bytes", "");
             report.figure("  ratio", own / redis, "", "≤ 1");
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use sojourn_client::{Client, Durability};
 use tonic::transport::Channel;
 
-use super::redis::{Over, Redis};
+use super::redis::{Over, Persistence, Redis};
 use super::scrape;
 use crate::cli::args::{BenchArgs, DurabilityLevel, Mix, Part};
 use crate::cli::bench::bed::Bed;
@@ -190,7 +190,7 @@ impl<'a> Loads<'a> {
 
     /// With many calls under way on either side.
     async fn redis(&self, report: &mut Report) -> Result<(), CliError> {
-        let Some(redis) = Redis::start(self.bed.state()).await? else {
+        let Some(redis) = Redis::start(self.bed.state(), Persistence::None).await? else {
             report.notes.push("redis-server is not installed, so there is no comparison with Redis".into());
             return Ok(());
         };

@@ -21,7 +21,7 @@ const CALLS: u32 = 2_000_000;
 const START_MAX: Duration = Duration::from_secs(10);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// A running Redis without persistence; it ends when dropped.
+/// A running Redis; it ends when dropped.
 pub(super) struct Redis {
     server: Child,
     /// How `redis-benchmark` reaches it over TLS.
@@ -38,9 +38,20 @@ pub(super) enum Over {
     Plain,
 }
 
+/// What Redis keeps on its disk.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Persistence {
+    None,
+    /// A log of its writes, which it syncs once a second.
+    AppendOnly,
+}
+
 impl Redis {
     /// Starts one with the certificate of the cluster's first node. None if Redis is not installed.
-    pub(super) async fn start(state: &ClusterState) -> Result<Option<Self>, CliError> {
+    pub(super) async fn start(
+        state: &ClusterState,
+        persistence: Persistence,
+    ) -> Result<Option<Self>, CliError> {
         let folder =
             tempfile::tempdir().map_err(|error| CliError::io("cannot make a temporary folder", error))?;
         let port = free_base_port(2)?;
@@ -52,7 +63,8 @@ impl Redis {
         let server = Command::new("redis-server")
             .args(["--port", &plain_port.to_string(), "--tls-port", &port.to_string(), "--bind", "127.0.0.1"])
             .args(["--tls-ca-cert-file", &ca, "--tls-cert-file", &own("pem"), "--tls-key-file", &own("key")])
-            .args(["--save", "", "--appendonly", "no", "--dir", &text(folder.path())])
+            .args(["--save", "", "--dir", &text(folder.path())])
+            .args(["--appendonly", if persistence == Persistence::AppendOnly { "yes" } else { "no" }])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .process_group(0)
@@ -87,9 +99,9 @@ impl Redis {
         self.run(Over::Plain, sessions, 10 * sessions, &call).await
     }
 
-    /// Memory of the server that is in RAM, in bytes.
-    pub(super) fn process_bytes(&self) -> Option<u64> {
-        self.server.id().and_then(proc::resident_bytes)
+    /// What the system counts for the server.
+    pub(super) fn counted(&self, count: fn(u32) -> Option<u64>) -> Option<u64> {
+        self.server.id().and_then(count)
     }
 
     /// CPU time of the server for a read of all fields, in microseconds.
@@ -114,7 +126,7 @@ impl Redis {
     }
 
     fn cpu_us(&self) -> Result<u64, CliError> {
-        let used = self.server.id().and_then(proc::cpu_us);
+        let used = self.counted(proc::cpu_us);
         used.ok_or_else(|| CliError::Failed("redis-server has ended, or the system tells no CPU time".into()))
     }
 

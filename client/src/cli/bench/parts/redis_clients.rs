@@ -1,12 +1,12 @@
 //! The commands of session libraries at the Redis port of a node and at Redis, each server on one core.
 
-use super::redis::{Redis, benchmark};
+use super::redis::{Persistence, Redis, benchmark};
 use super::{CHECKPOINT, footprint};
 use crate::cli::args::BenchArgs;
-use crate::cli::bench::LOAD_REGIONS;
 use crate::cli::bench::affinity::{self, Cores};
 use crate::cli::bench::bed::Bed;
 use crate::cli::bench::report::Report;
+use crate::cli::bench::{LOAD_REGIONS, proc};
 use crate::cli::cluster::EngineSection;
 use crate::cli::error::CliError;
 
@@ -21,6 +21,9 @@ const TTL_S: &str = "3600";
 const KEYS: u32 = 10_000;
 /// Keys of which the memory is measured.
 const MANY_KEYS: u32 = 200_000;
+const MORE_KEYS: u32 = 400_000;
+/// Calls under way on each connection, and the aims for `SET` and `GET`.
+const PIPELINES: [(u32, &str, &str); 2] = [(1, "≥ 1", "≥ 1"), (PIPELINED, "≥ 1.1", "≥ 1.3")];
 const CALLS: u32 = 100_000;
 const PIPELINED: u32 = 16;
 /// The servers take turns, and the median of the ratios counts.
@@ -34,53 +37,78 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     let engine = EngineSection { cache_bytes_max: footprint::CACHE_BYTES, ..EngineSection::default() };
     let regions = LOAD_REGIONS.map(String::from).to_vec();
     let bed = affinity::on(Cores::First, Bed::with_engine(args, regions, engine)).await?;
-    let redis = affinity::on(Cores::First, Redis::start(bed.state())).await?;
+    let redis = affinity::on(Cores::First, Redis::start(bed.state(), Persistence::None)).await?;
     if let Some((redis, port)) = redis.zip(bed.redis_port()) {
         let servers = [&["-p".to_owned(), port.to_string()], &redis.plain[..]];
         affinity::on(Cores::Others, rates(servers, report)).await?;
-        let set = ["SET", KEY, &"a".repeat(VALUE_BYTES), "EX", TTL_S].map(str::to_owned);
-        let filled = async |keys: u32| {
-            for server in servers {
-                // Keys are drawn: five times as many calls make more than 99 % of them.
-                benchmark(server, PIPELINED, keys, 5 * keys, &set).await?;
-            }
-            tokio::time::sleep(3 * CHECKPOINT).await;
-            let bytes = bed.process_bytes().await.zip(redis.process_bytes());
-            Ok::<_, CliError>(bytes.map(|(own, redis)| (own as f64, redis as f64)))
-        };
-        if let Some((first, second)) = filled(MANY_KEYS).await?.zip(filled(2 * MANY_KEYS).await?) {
-            let figure = format!("{} keys of Redis clients: whole process / Redis", MANY_KEYS + KEYS);
-            report.figure(&figure, first.0 / first.1, "", "≤ 1");
-            let figure = format!("{MANY_KEYS} keys more: growth of the process / Redis");
-            report.figure(&figure, (second.0 - first.0) / (second.1 - first.1), "", "≤ 1");
+        let logging = affinity::on(Cores::First, Redis::start(bed.state(), Persistence::AppendOnly)).await?;
+        if let Some(logging) = logging {
+            affinity::on(Cores::Others, logged_rates([servers[0], &logging.plain], report)).await?;
         }
+        memory(&bed, &redis, servers, report).await?;
     }
     bed.stop().await
 }
 
 async fn rates(servers: Servers<'_>, report: &mut Report) -> Result<(), CliError> {
-    let value = "a".repeat(VALUE_BYTES);
     let json = format!("{JSON_START:a<width$}\"}}", width = VALUE_BYTES - 2);
-    for (pipelined, calls, set_aim, get_aim) in
-        [(1, CALLS, "≥ 1", "≥ 1"), (PIPELINED, 4 * CALLS, "≥ 1.1", "≥ 1.3")]
-    {
+    for (pipelined, set_aim, get_aim) in PIPELINES {
         for (name, call, aim) in [
-            ("SET", &["SET", KEY, &value, "EX", TTL_S][..], set_aim),
-            ("GET", &["GET", KEY], get_aim),
-            ("SET of JSON", &["SET", JSON_KEY, &json, "EX", TTL_S], ""),
-            ("GET of JSON", &["GET", JSON_KEY], ""),
-            ("EXPIRE", &["EXPIRE", JSON_KEY, TTL_S], ""),
+            ("SET", &set()[..], set_aim),
+            ("GET", &["GET", KEY].map(str::to_owned), get_aim),
+            ("SET of JSON", &["SET", JSON_KEY, &json, "EX", TTL_S].map(str::to_owned), ""),
+            ("GET of JSON", &["GET", JSON_KEY].map(str::to_owned), ""),
+            ("EXPIRE", &["EXPIRE", JSON_KEY, TTL_S].map(str::to_owned), ""),
         ] {
-            let call: Vec<String> = call.iter().map(|part| (*part).to_owned()).collect();
-            let rate = async |server| benchmark(server, pipelined, KEYS, calls, &call).await;
-            let mut ratios = [0.0; ROUNDS];
-            for ratio in &mut ratios {
-                *ratio = rate(servers[0]).await? / rate(servers[1]).await?;
-            }
-            ratios.sort_by(f64::total_cmp);
             let figure = format!("{name} of a Redis client, {pipelined} at once: rate / Redis");
-            report.figure(&figure, ratios[ROUNDS / 2], "", aim);
+            report.figure(&figure, ratio(servers, pipelined, call).await?, "", aim);
         }
     }
     Ok(())
+}
+
+/// Beside a Redis that logs its writes, as a node does.
+async fn logged_rates(servers: Servers<'_>, report: &mut Report) -> Result<(), CliError> {
+    for (pipelined, ..) in PIPELINES {
+        let figure = format!("SET of a Redis client, {pipelined} at once: rate / Redis with appendonly");
+        report.figure(&figure, ratio(servers, pipelined, &set()).await?, "", "");
+    }
+    Ok(())
+}
+
+async fn ratio(servers: Servers<'_>, pipelined: u32, call: &[String]) -> Result<f64, CliError> {
+    let calls = if pipelined == 1 { CALLS } else { 4 * CALLS };
+    let rate = async |server| benchmark(server, pipelined, KEYS, calls, call).await;
+    let mut ratios = [0.0; ROUNDS];
+    for ratio in &mut ratios {
+        *ratio = rate(servers[0]).await? / rate(servers[1]).await?;
+    }
+    ratios.sort_by(f64::total_cmp);
+    Ok(ratios[ROUNDS / 2])
+}
+
+async fn memory(bed: &Bed, redis: &Redis, servers: Servers<'_>, report: &mut Report) -> Result<(), CliError> {
+    let counted = async |count| Some((bed.counted(count).await? as f64, redis.counted(count)? as f64));
+    let mut data_bytes = Vec::new();
+    for keys in [MANY_KEYS, MANY_KEYS + MORE_KEYS] {
+        for server in servers {
+            // Keys are drawn: five times as many calls make more than 99 % of them.
+            benchmark(server, PIPELINED, keys, 5 * keys, &set()).await?;
+        }
+        tokio::time::sleep(3 * CHECKPOINT).await;
+        if let Some((own, redis)) = counted(proc::resident_bytes).await {
+            let figure = format!("{} keys of Redis clients: whole process / Redis", keys + KEYS);
+            report.figure(&figure, own / redis, "", "≤ 1");
+        }
+        data_bytes.extend(counted(proc::anonymous_bytes).await);
+    }
+    if let [first, second] = data_bytes[..] {
+        let figure = format!("{MORE_KEYS} keys more: growth of the process / Redis");
+        report.figure(&figure, (second.0 - first.0) / (second.1 - first.1), "", "≤ 1");
+    }
+    Ok(())
+}
+
+fn set() -> [String; 5] {
+    ["SET", KEY, &"a".repeat(VALUE_BYTES), "EX", TTL_S].map(str::to_owned)
 }
