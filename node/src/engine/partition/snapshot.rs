@@ -93,3 +93,37 @@ impl PartitionState {
         self.flushing_block.or(self.first_block)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Changed, KeyRange, Window};
+    use super::*;
+    use crate::session::Partition;
+
+    #[test]
+    fn a_record_that_changes_during_a_checkpoint_waits_for_the_next_one() {
+        let mut partition =
+            PartitionState::new(KeyRange::of(Partition(0), 1), Metadata::default(), Window::new(1, 1));
+        let write = |partition: &mut PartitionState, key, state: &'static str| {
+            let held = partition.cached(&key).cloned();
+            partition.replace(key, held.as_ref(), Some(state.into()), false, Changed::More);
+            partition.not_logged(key);
+        };
+        let start = |partition: &mut PartitionState| {
+            let snapshot = partition.start_checkpoint(Duration::ZERO, usize::MAX).unwrap();
+            Vec::from_iter(snapshot.records.iter().map(|taken| taken.key))
+        };
+        let (calm, busy) = (Key([1; 16]), Key([2; 16]));
+        [busy, calm, busy].into_iter().for_each(|key| write(&mut partition, key, "old"));
+        assert_eq!(start(&mut partition), [calm, busy]);
+        write(&mut partition, busy, "new");
+        partition.finish_checkpoint(Vec::new());
+        partition.checkpoint_synced();
+        for _ in 0..8 {
+            partition.evict();
+        }
+        assert_eq!(Vec::from_iter(partition.cached_after(None)), [(busy, Some("new".into()))]);
+        assert!(partition.is_unlogged(&busy) && !partition.is_unlogged(&calm));
+        assert_eq!(start(&mut partition), [busy]);
+    }
+}
