@@ -6,18 +6,19 @@ use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 use tonic::Request;
 use tonic_types::StatusExt;
 
-use crate::harness::{Cluster, await_links};
+use crate::harness::{Cluster, await_links, eventually};
 
 /// Long enough for a busy machine. Calls that lack a replica end sooner, since it has no link.
 const TIMEOUT_MS: u32 = 10_000;
 
-/// Adds one at a level; the regions that have it and those pending if it is partial.
+/// Adds one to a counter at a level; the regions that have it and those pending if it is partial.
 async fn add(
     client: &Client,
     session: &Created,
+    counter: &str,
     level: Consistency,
 ) -> Result<(), (Vec<String>, Vec<String>)> {
-    let update = client.update("shop", &session.id, Changes::new().add("n", 1));
+    let update = client.update("shop", &session.id, Changes::new().add(counter, 1));
     match update.consistency(level).timeout_ms(TIMEOUT_MS).await {
         Ok(_) => Ok(()),
         Err(Error::Partial(partial)) => {
@@ -26,6 +27,17 @@ async fn add(
         }
         Err(error) => panic!("{error}"),
     }
+}
+
+/// Adds one at a level for which eu lacks replicas. Such a call ends early, so on a busy machine other regions may be
+/// pending too. That they need not be is tried on another counter.
+async fn add_without_eu(client: &Client, session: &Created, level: Consistency) {
+    let (_, pending) = add(client, session, "n", level).await.unwrap_err();
+    assert!(pending.contains(&"eu".to_owned()), "{pending:?}");
+    eventually("eu alone is pending", || async {
+        add(client, session, "tries", level).await.unwrap_err() == (names(&["ap", "us"]), names(&["eu"]))
+    })
+    .await;
 }
 
 async fn count(client: &Client, session: &Created, level: Consistency) -> Result<i64, Error> {
@@ -59,19 +71,17 @@ async fn each_level_waits_for_its_replicas_and_says_which_regions_have_not_answe
 
     cluster.command(&["node", "kill", "eu-3"]);
     for level in [Consistency::LocalOne, Consistency::LocalQuorum, Consistency::EachQuorum] {
-        assert_eq!(add(&eu, &session, level).await, Ok(()), "{level:?}");
+        assert_eq!(add(&eu, &session, "n", level).await, Ok(()), "{level:?}");
     }
     assert_eq!(count(&eu, &session, Consistency::LocalQuorum).await.unwrap(), 3);
-    let all = add(&eu, &session, Consistency::All).await;
-    assert_eq!(all, Err((names(&["ap", "us"]), names(&["eu"]))), "one replica of eu is away");
+    add_without_eu(&eu, &session, Consistency::All).await;
     let all = count(&eu, &session, Consistency::All).await.unwrap_err();
     assert!(matches!(all, Error::ConsistencyNotReached(_)), "{all}");
 
     cluster.command(&["node", "kill", "eu-2"]);
     assert_eq!(reason_of(&cluster, "eu", &session).await, "READ_CONSISTENCY_NOT_REACHED");
-    assert_eq!(add(&us, &session, Consistency::LocalQuorum).await, Ok(()), "us has all of its replicas");
-    let each = add(&us, &session, Consistency::EachQuorum).await;
-    assert_eq!(each, Err((names(&["ap", "us"]), names(&["eu"]))));
+    assert_eq!(add(&us, &session, "n", Consistency::LocalQuorum).await, Ok(()), "us has all of its replicas");
+    add_without_eu(&us, &session, Consistency::EachQuorum).await;
     assert_eq!(count(&us, &session, Consistency::LocalQuorum).await.unwrap(), 6);
 
     for node in ["eu-2", "eu-3"] {
@@ -84,7 +94,7 @@ async fn each_level_waits_for_its_replicas_and_says_which_regions_have_not_answe
     // A read of all replicas sees the write of any of them, without a token.
     for n in 7..=12 {
         let writer = [&eu, &us][n % 2];
-        assert_eq!(add(writer, &session, Consistency::LocalOne).await, Ok(()));
+        assert_eq!(add(writer, &session, "n", Consistency::LocalOne).await, Ok(()));
         let read = count([&us, &eu][n % 2], &session, Consistency::All).await.unwrap();
         assert_eq!(read, i64::try_from(n).unwrap());
     }
