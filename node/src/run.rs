@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::access::{Access, Grants, GrantsError, GrantsRenewal};
-use crate::api::{Api, ApiParts, Endings, Metrics, TokenEndpoints, while_starting};
+use crate::api::{Api, ApiParts, Endings, Metrics, TokenEndpoints};
 use crate::audit::Audit;
 use crate::config::{Config, ConfigError, RedisConfig};
 use crate::console::{Console, ConsoleParts};
@@ -30,7 +30,7 @@ use crate::store::{Store, StoreError};
 use crate::telemetry::{Counters, Logs, Readiness};
 use crate::tokens::Tokens;
 use crate::transport::{
-    PeerChannels, SharedListener, TlsChannels, TransportError, serve_members, serve_while,
+    PeerChannels, SharedListener, TlsChannels, TransportError, serve_members, serve_while, while_starting,
 };
 
 /// How long connections may take to close once nothing is under way on them.
@@ -169,7 +169,7 @@ pub async fn run_in(
     let access = open_access(&config, &key, &env)?;
     let (listener, lobby) = (SharedListener::new(listener), Lobby::default());
     let start = Node::start(&config, &env, &store, &key, (&tls, &access), &lobby, process);
-    let routes = while_starting(lobby.service());
+    let routes = while_starting(Routes::new(lobby.service()), env.spawn.clone());
     tokio::pin!(shutdown);
     let node = tokio::select! {
         started = serve_while(&listener, tls.clone(), routes, &config.transport, &env, start) => started?,

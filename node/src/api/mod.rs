@@ -29,7 +29,6 @@ mod services;
 mod session_service;
 mod soon;
 mod stalled;
-mod starting;
 mod target;
 mod timeout;
 mod token_endpoints;
@@ -41,7 +40,6 @@ pub use front_end::Calls;
 pub(crate) use front_end::Listed;
 pub use metrics::Metrics;
 pub use services::{Api, ApiParts};
-pub use starting::while_starting;
 pub use token_endpoints::{TokenEndpoints, Unanswered};
 
 pub use crate::status;

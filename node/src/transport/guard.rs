@@ -11,6 +11,8 @@ use tower::{Layer, Service};
 
 use super::admission::Admission;
 use super::incoming::PeerConnection;
+use super::refusal::refuse;
+use crate::env::Spawn;
 use crate::security::PeerIdentity;
 use crate::status::{Failure, Reason};
 
@@ -20,12 +22,16 @@ const NODE_ONLY: [&str; 2] = ["/sojourn.replication.", "/sojourn.membership."];
 /// Refuses callers without an identity, clients on internal services, and removed nodes on all
 /// others. Internal services tell removed nodes themselves, each in its own way.
 #[derive(Clone)]
-pub(super) struct GuardLayer(pub(super) Arc<dyn Admission>);
+pub(super) struct GuardLayer {
+    pub(super) admission: Arc<dyn Admission>,
+    pub(super) spawn: Arc<dyn Spawn>,
+}
 
 /// See [`GuardLayer`].
 #[derive(Clone)]
 pub(super) struct Guard<S> {
     inner: S,
+    spawn: Arc<dyn Spawn>,
     admission: Arc<dyn Admission>,
 }
 
@@ -33,7 +39,7 @@ impl<S> Layer<S> for GuardLayer {
     type Service = Guard<S>;
 
     fn layer(&self, inner: S) -> Guard<S> {
-        Guard { inner, admission: self.0.clone() }
+        Guard { inner, spawn: self.spawn.clone(), admission: self.admission.clone() }
     }
 }
 
@@ -56,7 +62,7 @@ where
                 request.extensions_mut().insert(identity);
                 Either::Right(self.inner.call(request))
             }
-            Err(failure) => Either::Left(ready(Ok(failure.into_status().into_http()))),
+            Err(failure) => Either::Left(ready(Ok(refuse(request.into_body(), failure, &*self.spawn)))),
         }
     }
 }

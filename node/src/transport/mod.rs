@@ -9,13 +9,16 @@ mod guard;
 mod incoming;
 mod limits;
 mod names;
+mod refusal;
 mod room;
 mod server;
+mod starting;
 
 pub use admission::Admission;
 pub use channels::{PeerChannels, PeerExpectation, PeerRoutes, TlsChannels};
 pub use incoming::PeerConnection;
 pub use limits::TransportLimits;
 pub use server::{SharedListener, TransportError, serve, serve_members, serve_while};
+pub use starting::while_starting;
 
 pub use crate::security::PeerIdentity;

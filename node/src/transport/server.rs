@@ -18,6 +18,10 @@ use super::limits::TransportLimits;
 use crate::env::{Connection, Environment, Listener};
 use crate::security::NodeTls;
 
+/// Stream errors after which a connection is closed. h2 counts them over the connection's whole life. This is the default of
+/// hyper, which tonic would switch off.
+const STREAM_ERRORS_MAX: usize = 1_024;
+
 /// Why serving ended early.
 #[derive(Debug, thiserror::Error)]
 #[error("serving failed: {0}")]
@@ -46,7 +50,8 @@ impl Listener for SharedListener {
     }
 }
 
-/// Serves as long as some work takes; what is under way then may finish by itself.
+/// Serves as long as some work takes; what is under way then may finish by itself. After that the connections are closed,
+/// because no [`Admission`] has checked them.
 pub async fn serve_while<T>(
     listener: &SharedListener,
     tls: NodeTls,
@@ -95,11 +100,11 @@ pub async fn serve_members(
 ) -> Result<(), TransportError> {
     let incoming = ReceiverStream::new(accept(listener, tls, limits, env, admission.clone()));
     let mut server = Server::builder()
-        .layer(GuardLayer(admission))
+        .layer(GuardLayer { admission, spawn: env.spawn.clone() })
         .max_concurrent_streams(limits.streams_per_connection_max)
         .http2_max_header_list_size(limits.header_list_bytes_max)
         .http2_max_pending_accept_reset_streams(Some(limits.pending_resets_max))
-        .http2_max_local_error_reset_streams(Some(limits.pending_resets_max))
+        .http2_max_local_error_reset_streams(Some(STREAM_ERRORS_MAX.max(limits.pending_resets_max)))
         .initial_stream_window_size(limits.stream_window_bytes)
         .initial_connection_window_size(limits.connection_window_bytes)
         .http2_keepalive_interval(Some(Duration::from_millis(limits.keepalive_interval_ms)))

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::support::Authority;
+use futures::future::join_all;
 use sojourn_node::env::Environment;
 use sojourn_node::security::{NodeTls, PeerIdentity, TlsError, TlsFiles};
 use sojourn_node::transport::{
-    PeerChannels, PeerExpectation, PeerRoutes, TlsChannels, TransportLimits, serve,
+    PeerChannels, PeerExpectation, PeerRoutes, TlsChannels, TransportLimits, serve, while_starting,
 };
 use sojourn_proto::membership::v1::RaftRequest;
 use sojourn_proto::membership::v1::membership_service_client::MembershipServiceClient;
@@ -38,6 +39,10 @@ fn client() -> PeerIdentity {
 impl World {
     /// A node `eu-1` that serves health only.
     async fn new(limits: TransportLimits) -> Self {
+        Self::serving(Routes::new(tonic_health::server::health_reporter().1), limits).await
+    }
+
+    async fn serving(routes: Routes, limits: TransportLimits) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::new(dir.path());
         let env = Environment::real();
@@ -45,7 +50,6 @@ impl World {
         let tls = NodeTls::load(&files, "dev", &node("eu-1"), env.clock.clone()).unwrap();
         let listener = env.network.listen("127.0.0.1:0").await.unwrap();
         let address = listener.local_address().unwrap();
-        let routes = Routes::new(tonic_health::server::health_reporter().1);
         let serving = env.clone();
         env.spawn.spawn(
             "test.serve",
@@ -162,6 +166,25 @@ async fn clients_may_not_call_what_is_between_nodes() {
     let error = MembershipServiceClient::new(channel).vote(RaftRequest::default()).await.unwrap_err();
     assert_eq!(error.code(), Code::PermissionDenied);
     assert_eq!(error.get_error_details().error_info().unwrap().reason, "NODE_CERTIFICATE_REQUIRED");
+}
+
+#[tokio::test]
+async fn refused_calls_do_not_cost_a_caller_its_connection() {
+    let routes = while_starting(Routes::default(), Environment::real().spawn);
+    let world = World::serving(routes, TransportLimits::default()).await;
+    for (uri, reason) in
+        [("sojourn://dev/client/shop", "NOT_READY"), ("sojourn://prod/client/shop", "BAD_CERTIFICATE")]
+    {
+        let channel = Plain::new(&world, &world.authority.issue(reason, &[uri])).channel;
+        // Long, so that the refusal overtakes the end of the request.
+        let request = HealthCheckRequest { service: "a".repeat(40_000) };
+        let call = |_| async { HealthClient::new(channel.clone()).check(request.clone()).await.unwrap_err() };
+        for _ in 0..20 {
+            for error in join_all((0..200).map(call)).await {
+                assert!(error.get_details_error_info().is_some_and(|info| info.reason == reason), "{error}");
+            }
+        }
+    }
 }
 
 #[tokio::test]
