@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::future::Future;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -77,14 +78,14 @@ impl Cluster {
         let _ = self.supervisor.wait();
     }
 
-    /// The last lines of each node, which are gone with the folder.
-    #[allow(clippy::print_stderr, reason = "it is for whoever reads why a test failed")]
+    /// The last lines of each node, which are gone with the folder. Not through `eprintln!`: the test runner would keep
+    /// them for its summary, where they bury the reason of the failure.
     fn print_logs(&self) {
         for entry in std::fs::read_dir(self.data.path().join("logs")).into_iter().flatten().flatten() {
             let log = std::fs::read_to_string(entry.path()).unwrap_or_default();
             let first = log.lines().count().saturating_sub(LOG_LINES);
-            eprintln!("== {}", entry.file_name().to_string_lossy());
-            log.lines().skip(first).for_each(|line| eprintln!("{line}"));
+            let lines: String = log.split_inclusive('\n').skip(first).collect();
+            let _ = write!(std::io::stderr(), "== {}\n{lines}", entry.file_name().to_string_lossy());
         }
     }
 

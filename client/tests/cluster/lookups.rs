@@ -2,6 +2,7 @@
 //! other regions were asked.
 
 use std::collections::{BTreeMap, HashMap};
+use std::error::Error;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -12,6 +13,7 @@ use sojourn_proto::session::v1 as pb;
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
+use tonic::Status;
 use tonic::transport::Channel;
 use tonic_types::StatusExt;
 use tower_sessions::SessionStore;
@@ -35,13 +37,20 @@ impl Node {
 
     /// What the node says of an id: `OK`, or the reason of its refusal, and the regions that it could not ask.
     async fn read(&self, id: &str, options: pb::ReadOptions) -> (String, String) {
+        self.try_read(id, options).await.unwrap()
+    }
+
+    /// The same; an error if the connection has ended without an answer.
+    async fn try_read(&self, id: &str, options: pb::ReadOptions) -> Result<(String, String), Status> {
         let request =
             pb::GetRequest { namespace: "shop".into(), session_id: id.into(), options: Some(options) };
         match self.0.clone().get(request).await {
-            Ok(_) => ("OK".into(), String::new()),
+            Ok(_) => Ok(("OK".into(), String::new())),
+            // Only a status that the caller's own transport has made has a source.
+            Err(status) if status.source().is_some() => Err(status),
             Err(status) => {
                 let mut info = status.get_details_error_info().unwrap_or_else(|| panic!("{status}"));
-                (info.reason, info.metadata.remove("unasked_regions").unwrap_or_default())
+                Ok((info.reason, info.metadata.remove("unasked_regions").unwrap_or_default()))
             }
         }
     }
@@ -239,10 +248,13 @@ async fn a_node_that_was_killed_and_is_back_denies_nothing_that_others_have() {
     }
     let node = Node(SessionServiceClient::new(channel.unwrap()));
     let started = Instant::now();
+    // Some calls get no answer: a node that has started closes the connections that it accepted until then.
     loop {
-        let said = join_all(made.iter().map(|id| node.says(id))).await;
+        let answers =
+            join_all(made.iter().map(|id| node.try_read(id.reveal(), pb::ReadOptions::default()))).await;
+        let said: Vec<String> = answers.into_iter().flatten().map(|(reason, _)| reason).collect();
         assert!(!said.iter().any(|said| said == "SESSION_NOT_FOUND"), "of {}: {said:?}", made.len());
-        if said.iter().all(|said| said == "OK") {
+        if said.len() == made.len() && said.iter().all(|said| said == "OK") {
             break;
         }
         assert!(started.elapsed() < PATIENCE, "{said:?}");
