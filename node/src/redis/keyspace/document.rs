@@ -49,9 +49,14 @@ pub(super) fn values_like<'a>(known: &[Member<'a>], mut text: &'a [u8]) -> Optio
 pub(super) fn in_order<'a>(order: &str, members: &mut Vec<Member<'a>>) -> Vec<Member<'a>> {
     let mut ordered = Vec::with_capacity(members.len());
     for name in names(order) {
-        let found = members.binary_search_by(|(held, _)| held.bytes().cmp(name.bytes()));
-        ordered.extend(found.map(|at| members.remove(at)));
+        let Ok(at) = members.binary_search_by(|(held, _)| held.bytes().cmp(name.bytes())) else { continue };
+        // No JSON value is empty, so an empty one marks a member as taken.
+        let (name, value) = &mut members[at];
+        if !value.is_empty() {
+            ordered.push((*name, std::mem::take(value)));
+        }
     }
+    members.retain(|(_, value)| !value.is_empty());
     ordered
 }
 
