@@ -14,6 +14,7 @@ use bytes::Bytes;
 use crate::engine::Engine;
 use crate::engine::command::{Command, Reply, Update};
 use crate::engine::error::EngineError;
+use crate::engine::partition::PartitionState;
 use crate::engine::partition::idempotency::Window;
 use crate::engine::shared::{Cell, Shared};
 use crate::session::{Dot, Key, Partition, SecretHash, SessionLimits, SessionView, VersionVector};
@@ -124,16 +125,15 @@ impl Engine {
         }
         let attempt = shared.with(cell, |state| shared.commit(state, key, command, options, None));
         let Ok(Attempt::Done(committed, block)) = attempt else { return None };
-        // A command that finds its work done may rest on a write that is not yet durable. A plain touch does not, and
-        // for a touch with a time-out this is the condition under which `ensure_durable` does not wait.
-        let is_durable = || match command {
+        // A command that finds its work done may rest on a write that is not yet durable. A plain touch does not.
+        let may_answer = || match command {
             Command::Touch => true,
             Command::Update(update) if update.touch => {
-                options.durability == Durability::Buffered && !cell.state.lock().is_unlogged(&key)
+                is_durable(&cell.state.lock(), &key, options.durability)
             }
             _ => false,
         };
-        if block.is_none() && !is_durable() {
+        if block.is_none() && !may_answer() {
             return None;
         }
         shared.committed(partition, cell, command, &committed);
@@ -155,14 +155,13 @@ impl Engine {
             // A released partition has no record in memory.
             let command = Command::Update(update(state.cached(&key)?)?);
             let outcome = shared.apply_command(state, key, &command, options, shared.trusted_wall_ms().ok()?);
-            // An update that finds its work done must not rest on a write that only a checkpoint makes durable.
-            outcome.ok().filter(|outcome| outcome.block.is_some() || !state.is_unlogged(&key))
+            outcome
+                .ok()
+                .filter(|outcome| outcome.block.is_some() || is_durable(state, &key, Durability::Buffered))
         });
-        if outcome.as_ref().is_some_and(|outcome| outcome.dot.is_some()) {
-            cell.advanced.notify_waiters();
-            shared.evict_from(cell);
-        }
-        outcome.is_some()
+        let Some(outcome) = outcome else { return false };
+        shared.after_command(cell, outcome.dot);
+        true
     }
 
     /// Waits until the disk has a log block for good.
@@ -203,11 +202,9 @@ impl Engine {
 }
 
 impl Shared {
-    /// Follows a command: whoever waits for the partition looks again, sessions are counted, and the cache stays within
-    /// its bounds.
+    /// Follows a command that may have begun or ended a session.
     fn committed(&self, partition: Partition, cell: &Cell, command: &Command, committed: &Committed) {
         if committed.dot.is_some() {
-            cell.advanced.notify_waiters();
             match command {
                 // Principals and policies are no sessions.
                 _ if partition == Partition::global(self.config.partition_count) => {}
@@ -223,8 +220,21 @@ impl Shared {
                 _ => {}
             }
         }
+        self.after_command(cell, committed.dot);
+    }
+
+    /// Follows every command: whoever waits for the partition looks again, and the cache stays within its bounds.
+    fn after_command(&self, cell: &Cell, written: Option<Dot>) {
+        if written.is_some() {
+            cell.advanced.notify_waiters();
+        }
         self.evict_from(cell);
     }
+}
+
+/// Whether a record is known to be as durable as a write would make it, so that [`Engine::ensure_durable`] is not needed.
+fn is_durable(partition: &PartitionState, key: &Key, durability: Durability) -> bool {
+    durability == Durability::Buffered && !partition.is_unlogged(key)
 }
 
 /// A failed sync is not reported as "not ready": a caller that is told so repeats the write at
