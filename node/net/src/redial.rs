@@ -37,11 +37,15 @@ where
     }
 }
 
-/// The output of a future, and whether it was suspended. By the timers' own clock, which a simulation controls.
+/// The output of a future, and whether it was suspended.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the delay of a timer, by the timers' clock, which a simulation controls"
+)]
 async fn watched<T>(future: impl Future<Output = T>) -> (T, bool) {
     let (mut future, mut was_suspended) = (pin!(future), false);
     loop {
-        let due = tokio::time::sleep(TICK).deadline();
+        let due = tokio::time::Instant::now() + TICK;
         let output = tokio::time::timeout_at(due, &mut future).await;
         was_suspended |= due.elapsed() > TICK;
         if let Ok(output) = output {
