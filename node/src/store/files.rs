@@ -1,6 +1,7 @@
 //! What the files of a store have in common.
 
 use std::fs::File;
+use std::io::{ErrorKind, IoSlice, Write};
 use std::path::Path;
 
 use super::StoreError;
@@ -13,4 +14,60 @@ pub(super) fn io(doing: &'static str) -> impl Fn(std::io::Error) -> StoreError {
 /// Makes the names in a directory survive a power loss.
 pub(super) fn sync_directory(path: &Path) -> std::io::Result<()> {
     File::open(path)?.sync_all()
+}
+
+/// As `Write::write_all_vectored`, which stable Rust lacks.
+pub(super) fn write_all_vectored(mut out: impl Write, mut parts: &mut [IoSlice<'_>]) -> std::io::Result<()> {
+    // Passes over empty parts at the front: a call that writes nothing means a full file.
+    IoSlice::advance_slices(&mut parts, 0);
+    while !parts.is_empty() {
+        match out.write_vectored(parts) {
+            Ok(0) => return Err(ErrorKind::WriteZero.into()),
+            Ok(bytes) => IoSlice::advance_slices(&mut parts, bytes),
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Takes so many bytes at each call, and is interrupted in the place of none.
+    struct Slow<Steps>(Vec<u8>, Steps);
+
+    impl<Steps: Iterator<Item = usize>> Write for Slow<Steps> {
+        fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+            match self.1.next().unwrap_or(usize::MAX) {
+                0 => Err(ErrorKind::Interrupted.into()),
+                step => self.0.write(&bytes[..step.min(bytes.len())]),
+            }
+        }
+
+        fn flush(&mut self) -> std::io::Result<()> {
+            Ok(())
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn all_parts_are_written_however_little_each_call_takes(
+            parts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..6), 0..6),
+            steps in prop::collection::vec(0..4_usize, 0..20),
+        ) {
+            let mut out = Slow(Vec::new(), steps.into_iter());
+            write_all_vectored(&mut out, &mut Vec::from_iter(parts.iter().map(|part| IoSlice::new(part)))).unwrap();
+            prop_assert_eq!(out.0, parts.concat());
+        }
+    }
+
+    #[test]
+    fn a_full_file_is_an_error() {
+        let written = write_all_vectored(&mut [0; 2][..], &mut [IoSlice::new(b"abc")]);
+        assert_eq!(written.unwrap_err().kind(), ErrorKind::WriteZero);
+    }
 }

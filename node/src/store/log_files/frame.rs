@@ -51,22 +51,30 @@ impl Found {
     }
 }
 
-/// Adds a frame. Returns where in `out` its block begins.
-pub(super) fn write(out: &mut Vec<u8>, head: Head, block: &[u8]) -> usize {
-    let at = out.len();
-    out.reserve(HEAD_BYTES + block.len() + HASH_BYTES);
-    out.extend_from_slice(&MARK);
-    out.push(head.kind as u8);
-    out.extend_from_slice(&head.sequence.to_be_bytes());
-    out.extend_from_slice(&head.synced.to_be_bytes());
-    out.extend_from_slice(&head.number.to_be_bytes());
-    out.extend_from_slice(&u32::try_from(block.len()).unwrap_or(u32::MAX).to_be_bytes());
-    let hash = xxh3_64(&out[at..]);
-    out.extend_from_slice(&hash.to_be_bytes());
-    let block_at = out.len();
-    out.extend_from_slice(block);
-    out.extend_from_slice(&xxh3_64(block).to_be_bytes());
-    block_at
+/// A frame around a block that stays where it is.
+pub(super) struct Frame<'b> {
+    head: Vec<u8>,
+    block: &'b [u8],
+    hash: [u8; HASH_BYTES],
+}
+
+impl<'b> Frame<'b> {
+    pub(super) fn new(Head { kind, sequence, synced, number }: Head, block: &'b [u8]) -> Self {
+        let mut head = Vec::with_capacity(HEAD_BYTES);
+        head.extend_from_slice(&MARK);
+        head.push(kind as u8);
+        head.extend_from_slice(&sequence.to_be_bytes());
+        head.extend_from_slice(&synced.to_be_bytes());
+        head.extend_from_slice(&number.to_be_bytes());
+        head.extend_from_slice(&u32::try_from(block.len()).unwrap_or(u32::MAX).to_be_bytes());
+        head.extend_from_slice(&xxh3_64(&head).to_be_bytes());
+        Self { head, block, hash: xxh3_64(block).to_be_bytes() }
+    }
+
+    /// What stands before the block, the block, and what stands behind it.
+    pub(super) fn parts(&self) -> [&[u8]; 3] {
+        [&self.head, self.block, &self.hash]
+    }
 }
 
 /// Takes the hash off a block that was read with it; none if the block is damaged.
@@ -144,7 +152,8 @@ mod tests {
     fn file(blocks: &[Vec<u8>]) -> Vec<u8> {
         let mut out = Vec::new();
         for (sequence, block) in (1..).zip(blocks) {
-            write(&mut out, Head { kind: Kind::Block, sequence, synced: 1, number: sequence * 10 }, block);
+            let head = Head { kind: Kind::Block, sequence, synced: 1, number: sequence * 10 };
+            out.extend(Frame::new(head, block).parts().concat());
         }
         out
     }

@@ -15,15 +15,15 @@ mod tree;
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
+use std::io::{ErrorKind, IoSlice, Read, Seek, SeekFrom};
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use self::frame::{Head, Kind};
+use self::frame::{Frame, Head, Kind};
 use super::StoreError;
-use super::files::{io, sync_directory};
+use super::files::{io, sync_directory, write_all_vectored};
 
 /// A file that has this size gets no more frames.
 const FILE_BYTES: u64 = 8 << 20;
@@ -100,24 +100,24 @@ impl LogFiles {
     }
 
     /// Writes blocks; none removes one.
-    fn write(&self, changes: &[(u64, Option<Vec<u8>>)]) -> Result<(), StoreError> {
+    fn write<'c>(&self, changes: &'c [(u64, Option<Vec<u8>>)]) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         let (number, file) = self.newest(&mut state)?;
-        let begins_at = state.files.get(&number).map_or(0, |size| size.bytes);
-        let (mut out, mut written) = (Vec::new(), Vec::new());
-        for (number, block) in changes {
-            let (sequence, synced) = (state.next + written.len() as u64, state.synced);
+        let frame = |(sequence, (number, block)): (u64, &'c (u64, Option<Vec<u8>>))| {
             let kind = if block.is_some() { Kind::Block } else { Kind::Removal };
-            let block = block.as_deref().unwrap_or_default();
-            let offset = frame::write(&mut out, Head { kind, sequence, synced, number: *number }, block);
-            written.push((kind, *number, offset as u64, block.len()));
-        }
-        (&*file).write_all(&out).map_err(io("writing the log"))?;
-        state.next += written.len() as u64;
-        state.files.entry(number).or_default().bytes += out.len() as u64;
-        for (kind, block, offset, bytes) in written {
-            let place = Place { file: number, offset: begins_at + offset, bytes };
-            state.set(block, (kind == Kind::Block).then_some(place));
+            let head = Head { kind, sequence, synced: state.synced, number: *number };
+            Frame::new(head, block.as_deref().unwrap_or_default())
+        };
+        let frames: Vec<_> = (state.next..).zip(changes).map(frame).collect();
+        let mut parts: Vec<_> = frames.iter().flat_map(Frame::parts).map(IoSlice::new).collect();
+        write_all_vectored(&*file, &mut parts).map_err(io("writing the log"))?;
+        state.next += frames.len() as u64;
+        for (frame, (block_number, block)) in frames.iter().zip(changes) {
+            let [before, bytes, behind] = frame.parts().map(<[u8]>::len);
+            let size = state.files.entry(number).or_default();
+            let place = Place { file: number, offset: size.bytes + before as u64, bytes };
+            size.bytes += (before + bytes + behind) as u64;
+            state.set(*block_number, block.is_some().then_some(place));
         }
         self.remove_old(&mut state)
     }

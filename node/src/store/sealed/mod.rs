@@ -96,19 +96,18 @@ impl SealedStore {
         hasher.finalize().into()
     }
 
-    fn seal(&self, tree: Tree, key: &[u8], value: &[u8]) -> Result<Vec<u8>, StoreError> {
+    /// In place: a block of the log is too large to copy for nothing.
+    fn seal(&self, tree: Tree, key: &[u8], value: &mut Vec<u8>) -> Result<(), StoreError> {
         let refused = || StoreError::Unusable { detail: "a value cannot be sealed".to_owned() };
         let nonce = nonce(self.start, self.counter.fetch_add(1, Ordering::Relaxed));
         let sealing_key = self.keys.last().ok_or_else(refused)?;
-        let mut sealed = Vec::with_capacity(HEADER_BYTES + value.len() + AES_256_GCM.tag_len());
-        sealed.push(FORMAT);
-        sealed.extend_from_slice(&nonce);
-        sealed.extend_from_slice(value);
-        let (_, text) = sealed.split_at_mut(HEADER_BYTES);
+        value.reserve_exact(HEADER_BYTES + AES_256_GCM.tag_len());
+        value.splice(..0, [FORMAT].into_iter().chain(nonce));
         let nonce = Nonce::assume_unique_for_key(nonce);
-        let tag = sealing_key.seal_in_place_separate_tag(nonce, associated(tree, key), text);
-        sealed.extend_from_slice(tag.map_err(|_| refused())?.as_ref());
-        Ok(sealed)
+        let tag =
+            sealing_key.seal_in_place_separate_tag(nonce, associated(tree, key), &mut value[HEADER_BYTES..]);
+        value.extend_from_slice(tag.map_err(|_| refused())?.as_ref());
+        Ok(())
     }
 
     fn unseal(&self, tree: Tree, key: &[u8], mut sealed: Vec<u8>) -> Result<Vec<u8>, StoreError> {
@@ -141,7 +140,7 @@ impl Store for SealedStore {
     fn apply(&self, mut batch: Batch) -> Result<(), StoreError> {
         for (tree, key, value) in &mut batch.changes {
             if let Some(value) = value.as_mut().filter(|_| *tree != Tree::Meta) {
-                *value = self.seal(*tree, key, value)?;
+                self.seal(*tree, key, value)?;
             }
         }
         self.inner.apply(batch)
