@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Shared;
+use crate::membership::Membership;
 use crate::replication::core::Event;
 use crate::replication::fetch::{COMPLETED_KEYS_MAX, Wanted, by_partition, complete, nearest_first};
 use crate::replication::lapse::lapse_idle;
@@ -34,7 +35,12 @@ impl Shared {
 
     /// Pushes this node's writes as they are committed.
     pub(super) async fn push(self: Arc<Self>, mut barriers: mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
+        if self.stopping.run_until_cancelled(self.wait_for_peer(&mut barriers)).await.is_none() {
+            return;
+        }
         let mut commits = self.replica.commits();
+        // Writes from before this moment reach peers by gossip.
+        self.handle(Event::CommitsSkipped);
         loop {
             let new = tokio::select! {
                 // So that a barrier is passed only when no write is left.
@@ -56,6 +62,21 @@ impl Shared {
             tokio::select! {
                 () = commits.urgent() => {}
                 () = tokio::time::sleep(PUSH_PAUSE) => {}
+            }
+        }
+    }
+
+    /// Waits while this node is the only member: it has nothing to push then, and its writes need no copy for that.
+    async fn wait_for_peer(&self, barriers: &mut mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
+        let mut membership = self.membership.clone();
+        let has_peer = |membership: &Arc<Membership>| {
+            membership.nodes.values().any(|node| node.replica != self.me.replica)
+        };
+        loop {
+            tokio::select! {
+                biased;
+                _ = membership.wait_for(has_peer) => return,
+                Some(passed) = barriers.recv() => drop(passed.send(())),
             }
         }
     }
