@@ -92,32 +92,12 @@ impl Reader {
     }
 
     fn read(&mut self, limits: Limits) -> Result<(), String> {
-        while self.commands.len() < limits.commands_max {
-            let Some((line, line_bytes)) = first_line(&self.input[self.at..])? else { break };
-            let mut next = self.at + line_bytes;
-            if self.parts_left > 0 {
-                let part = next..next + self.part_length(line, limits)?;
-                match self.input.get(part.end..part.end + 2) {
-                    Some(b"\r\n") => {}
-                    Some(_) => return Err("Protocol error: a bulk string is longer than it says".to_owned()),
-                    None => break,
-                }
-                (next, self.bytes, self.parts_left) =
-                    (part.end + 2, self.bytes + part.len(), self.parts_left - 1);
-                self.parts.push(part);
-            } else if line.first() == Some(&b'*') {
-                let count = number(line).filter(|count| *count <= limits.parts_max as i64);
-                let count = count.ok_or("Protocol error: invalid multibulk length")?;
-                (self.parts_left, self.bytes) = (usize::try_from(count).unwrap_or(0), 0);
-            } else {
-                let line = self.at..self.at + line.len();
-                let parts =
-                    typed(&mut self.input, line).ok_or("Protocol error: unbalanced quotes in request")?;
-                self.parts.extend(parts);
-            }
-            self.at = next;
+        while self.commands.len() < limits.commands_max
+            && (self.parts_left > 0 || self.begin_command(limits)?)
+            && self.read_parts(limits)?
+        {
             // Redis takes an empty command for none.
-            if self.parts_left == 0 && self.first_part < self.parts.len() {
+            if self.first_part < self.parts.len() {
                 self.commands.push_back(self.first_part..self.parts.len());
                 self.first_part = self.parts.len();
             }
@@ -125,18 +105,64 @@ impl Reader {
         Ok(())
     }
 
-    #[inline(always)]
-    fn part_length(&self, line: &[u8], limits: Limits) -> Result<usize, String> {
-        if line.first() != Some(&b'$') {
-            let got = line.first().copied().unwrap_or(b' ').escape_ascii();
-            return Err(format!("Protocol error: expected '$', got '{got}'"));
+    /// Reads the number of parts, or a whole command that was typed. False if the line has not arrived.
+    fn begin_command(&mut self, limits: Limits) -> Result<bool, String> {
+        let Some((line, line_bytes)) = first_line(&self.input[self.at..])? else { return Ok(false) };
+        if line.first() == Some(&b'*') {
+            let count = number(line).filter(|count| *count <= limits.parts_max as i64);
+            let count = count.ok_or("Protocol error: invalid multibulk length")?;
+            (self.parts_left, self.bytes) = (usize::try_from(count).unwrap_or(0), 0);
+        } else {
+            let line = self.at..self.at + line.len();
+            self.parts
+                .extend(typed(&mut self.input, line).ok_or("Protocol error: unbalanced quotes in request")?);
         }
-        let length = number(line).and_then(|length| usize::try_from(length).ok());
-        let length = length.filter(|length| self.bytes.saturating_add(*length) <= limits.bytes_max);
-        length.ok_or_else(|| {
-            format!("Protocol error: invalid bulk length; a command has at most {} bytes", limits.bytes_max)
-        })
+        self.at += line_bytes;
+        Ok(true)
     }
+
+    /// False if some parts of the command have not arrived.
+    fn read_parts(&mut self, limits: Limits) -> Result<bool, String> {
+        while self.parts_left > 0 {
+            let Some((length, line_bytes)) = part_length(&self.input[self.at..])? else { return Ok(false) };
+            if self.bytes.saturating_add(length) > limits.bytes_max {
+                let bytes_max = limits.bytes_max;
+                return Err(format!(
+                    "Protocol error: invalid bulk length; a command has at most {bytes_max} bytes"
+                ));
+            }
+            let part = self.at + line_bytes..self.at + line_bytes + length;
+            match self.input.get(part.end..part.end + 2) {
+                Some(b"\r\n") => {}
+                Some(_) => return Err("Protocol error: a bulk string is longer than it says".to_owned()),
+                None => return Ok(false),
+            }
+            (self.at, self.bytes, self.parts_left) = (part.end + 2, self.bytes + length, self.parts_left - 1);
+            self.parts.push(part);
+        }
+        Ok(true)
+    }
+}
+
+/// The length that the line before a part tells, and the length of that line. What is no length is too long.
+#[inline(always)]
+fn part_length(input: &[u8]) -> Result<Option<(usize, usize)>, String> {
+    let digit = |byte: u8| usize::from(byte - b'0');
+    // Names, options and keys are short.
+    Ok(Some(match *input {
+        [b'$', ones @ b'0'..=b'9', b'\r', b'\n', ..] => (digit(ones), 4),
+        [b'$', tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
+            (10 * digit(tens) + digit(ones), 5)
+        }
+        _ => {
+            let Some((line, line_bytes)) = first_line(input)? else { return Ok(None) };
+            if line.first() != Some(&b'$') {
+                let got = line.first().copied().unwrap_or(b' ').escape_ascii();
+                return Err(format!("Protocol error: expected '$', got '{got}'"));
+            }
+            (number(line).and_then(|length| usize::try_from(length).ok()).unwrap_or(usize::MAX), line_bytes)
+        }
+    }))
 }
 
 /// A line without its end, and its length with it.
