@@ -12,10 +12,13 @@ use super::change_now::terms_now;
 use super::principals::PolicyInForce;
 use super::router::Served;
 use super::{Coordinator, ReadOptions, Target, WriteOptions};
-use crate::engine::{Changes, Durability, ExecuteOptions, Prefetch, Update};
+use crate::engine::{Durability, ExecuteOptions, Update};
 use crate::replication::Consistency;
-use crate::session::{Name, SessionView, Value};
+use crate::session::{AttributeRefs, SessionView};
 use crate::telemetry::Method;
+
+/// How many calls [`Burst::prefetch`] best takes at once.
+pub(crate) const GROUP_CALLS: usize = crate::engine::PREFETCH_CALLS;
 
 /// See the module. The calls are of one namespace, at the levels of its policy. They are counted when this is dropped.
 pub(crate) struct Burst<'c> {
@@ -51,15 +54,14 @@ impl Coordinator {
 }
 
 impl Burst<'_> {
-    /// Prepares for the call after the next one.
-    pub(crate) fn prefetch_slot(&self, target: Target) {
-        self.coordinator.engine.prefetch(&target.key, Prefetch::Slot);
+    /// Begins to prepare for a call.
+    pub(crate) fn prefetch_partition(&self, target: Target) {
+        self.coordinator.engine.prefetch_partition(&target.key);
     }
 
-    /// Prepares for the next call.
-    pub(crate) fn prefetch_record(&self, target: Target, is_written: bool) {
-        let what = if is_written { Prefetch::RecordToWrite } else { Prefetch::Record };
-        self.coordinator.engine.prefetch(&target.key, what);
+    /// Prepares for the next calls: their targets, and whether they write.
+    pub(crate) fn prefetch(&self, calls: impl Iterator<Item = (Target, bool)>) {
+        self.coordinator.engine.prefetch(calls.map(|(target, is_written)| (target.key, is_written)));
     }
 
     /// What `show` takes from a live session. None: [`Coordinator::read`] tells.
@@ -85,17 +87,14 @@ impl Burst<'_> {
 
     /// Sets the attributes that are found for a live session and its principal, and its idle time-out to the second. None:
     /// nothing has changed, and [`Coordinator::update`] makes the change or says why not.
-    pub(crate) fn set(
+    pub(crate) fn set<'a>(
         &mut self,
         target: Target,
         idle_timeout_ms: Option<u64>,
-        attributes: impl FnOnce(&mut SessionView<'_>, &str) -> Option<Vec<(Name, Value)>>,
+        find: impl FnOnce(&mut SessionView<'_>, &str) -> Option<AttributeRefs<'a>>,
     ) -> Option<()> {
-        self.update(target, |view, principal| {
-            let changes = Changes { set_attributes: attributes(view, principal)?, ..Changes::default() };
-            let exact_deadline = idle_timeout_ms.is_some();
-            Some(Update { changes, idle_timeout_ms, exact_deadline, ..Update::default() })
-        })?;
+        let exact_deadline = idle_timeout_ms.is_some();
+        self.update(target, &Update { idle_timeout_ms, exact_deadline, ..Update::default() }, find)?;
         self.updates += 1;
         Some(())
     }
@@ -104,15 +103,16 @@ impl Burst<'_> {
     pub(crate) fn touch(&mut self, target: Target, idle_timeout_ms: u64) -> Option<()> {
         let idle_timeout_ms = Some(idle_timeout_ms);
         let touch = Update { touch: true, idle_timeout_ms, exact_deadline: true, ..Update::default() };
-        self.update(target, |_, _| Some(touch))?;
+        self.update(target, &touch, |_, _| Some(AttributeRefs::new()))?;
         self.touches += 1;
         Some(())
     }
 
-    fn update(
+    fn update<'a>(
         &mut self,
         target: Target,
-        update: impl FnOnce(&mut SessionView<'_>, &str) -> Option<Update>,
+        update: &Update,
+        find: impl FnOnce(&mut SessionView<'_>, &str) -> Option<AttributeRefs<'a>>,
     ) -> Option<()> {
         let coordinator = self.coordinator;
         if !self.served.contains(target.partition) {
@@ -124,11 +124,9 @@ impl Burst<'_> {
         }
         let (_, options) = self.writer.as_mut()?;
         options.shown = target.shown;
-        let is_made = coordinator.engine.update_now(target.key, options, |state| {
-            let mut view = SessionView::open(state, &coordinator.decode_limits).ok()?;
-            let principal =
-                coordinator.changeable_now(&mut view, target, &self.in_force.policy, self.now_ms)?;
-            update(&mut view, principal)
+        let is_made = coordinator.engine.set_now(target.key, update, options, |view| {
+            let principal = coordinator.changeable_now(view, target, &self.in_force.policy, self.now_ms)?;
+            find(view, principal)
         });
         is_made.then_some(())
     }

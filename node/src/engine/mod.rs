@@ -53,7 +53,7 @@ pub use error::{EngineError, NotYet, Truncated};
 pub use feeds::{Beyond, CommitFeed, KeyFeed};
 pub use log::{LogEntry, LogPlace};
 pub use population::Tally;
-pub(crate) use read::Prefetch;
+pub(crate) use read::PREFETCH_CALLS;
 pub use read::Record;
 pub use remote::{Applied, Covered, Gap, Refused};
 pub use stats::EngineStats;

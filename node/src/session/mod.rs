@@ -47,6 +47,6 @@ pub use rotation::{IdVerdict, Replaced, Rotation};
 pub use secret::SecretHash;
 pub use stamp::Stamp;
 pub use state::{Liveness, Root, Session};
-pub(crate) use value::ValueView;
+pub(crate) use value::{AttributeRef, AttributeRefs, ValueView};
 pub use value::{Name, Value, ValueKind};
 pub use view::SessionView;

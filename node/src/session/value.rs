@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 /// The name of an attribute, counter or set.
 pub type Name = Arc<str>;
@@ -47,5 +48,26 @@ impl ValueView<'_> {
     /// The value, which shares the memory of the record.
     pub(crate) fn shared(self) -> Value {
         Value { kind: self.kind, bytes: self.record.slice_ref(self.bytes) }
+    }
+}
+
+/// An attribute that is to be written, still in the memory that it arrived in.
+#[derive(Clone, Copy)]
+pub(crate) struct AttributeRef<'a> {
+    pub(crate) name: &'a str,
+    pub(crate) kind: ValueKind,
+    pub(crate) bytes: &'a [u8],
+}
+
+/// The attributes of one write. Most writes have so few that they need no allocation.
+pub(crate) type AttributeRefs<'a> = SmallVec<[AttributeRef<'a>; 2]>;
+
+impl<'a> AttributeRef<'a> {
+    pub(crate) fn of((name, value): &'a (Name, Value)) -> Self {
+        Self { name, kind: value.kind, bytes: &value.bytes }
+    }
+
+    pub(crate) fn copied(&self) -> (Name, Value) {
+        (self.name.into(), Value { kind: self.kind, bytes: Bytes::copy_from_slice(self.bytes) })
     }
 }

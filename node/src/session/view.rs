@@ -15,6 +15,7 @@ use super::{
 };
 
 /// The head of an encoded session: enough to tell whether it may be served.
+#[derive(Clone)]
 pub struct SessionView<'a> {
     pub(super) head: Head<'a>,
     /// Stands at the login, or where that would be.
@@ -29,7 +30,7 @@ pub struct SessionView<'a> {
 static NO_EXTRAS: LazyLock<Extras> = LazyLock::new(Extras::default);
 
 /// The parts of a head that many sessions lack. Without them a view is quick to make and to move.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Extras {
     idle_timeout_ms: Register<u64>,
     lapsed: Option<Stamp>,
@@ -112,6 +113,10 @@ impl<'a> SessionView<'a> {
 
     fn extras(&self) -> &Extras {
         self.extras.as_deref().unwrap_or_else(|| &NO_EXTRAS)
+    }
+
+    pub(crate) fn record(&self) -> &'a Bytes {
+        self.rest.reader.record()
     }
 
     /// The namespace.

@@ -1,11 +1,12 @@
 //! Commands of Redis clients that arrive together.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rand::SeedableRng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
 use sojourn_node::env::{Clock, Environment, SystemClock};
 use sojourn_proto::directory::v1 as directory;
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
@@ -38,6 +39,31 @@ const VALUES: [(&str, u32); 7] = [
     ("opaque", 1),
     ("", 1),
 ];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pipeline_keeps_its_order_over_groups_waits_and_full_buffers() {
+    let (world, address) = (World::new(&[("eu", "eu-1")]), free_address());
+    let _node = world.start(0, &listening(&address)).await;
+    let (mut redis, mut held) = (Redis::connect(&address).await, BTreeMap::new());
+    let mut rng = StdRng::seed_from_u64(1);
+    for commands in 1..80 {
+        let (mut lines, mut expected) = (Vec::new(), Vec::new());
+        for _ in 0..commands {
+            // The first use of a key has to wait, and three large values fill the buffer of replies.
+            let key = rng.random_range(0..=commands);
+            if rng.random_ratio(1, 8) {
+                let value = format!("{key}-{commands}-").repeat(if key % 5 == 0 { 4_000 } else { 1 });
+                lines.push(format!("SET key:{key} {value} EX 600"));
+                held.insert(key, value);
+                expected.push("OK".to_owned());
+            } else {
+                lines.push(format!("GET key:{key}"));
+                expected.push(held.get(&key).map_or("nil", String::as_str).to_owned());
+            }
+        }
+        assert!(redis.ask_together(&lines).await == expected, "{commands} commands");
+    }
+}
 
 /// No command of a transaction is answered by a burst.
 #[tokio::test(flavor = "multi_thread")]

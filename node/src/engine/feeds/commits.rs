@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -13,6 +14,8 @@ use crate::engine::log::LogEntry;
 #[derive(Debug)]
 pub(in crate::engine) struct CommitRing {
     ring: Mutex<Ring>,
+    /// Changes only under the lock of the ring.
+    has_readers: AtomicBool,
     grown: Notify,
     /// There is a new entry that other replicas are to confirm.
     urgent: Notify,
@@ -46,10 +49,22 @@ impl Ring {
 
 impl CommitRing {
     pub(in crate::engine) fn new(bytes_max: usize) -> Self {
-        Self { ring: Mutex::default(), grown: Notify::new(), urgent: Notify::new(), bytes_max }
+        Self {
+            ring: Mutex::default(),
+            has_readers: false.into(),
+            grown: Notify::new(),
+            urgent: Notify::new(),
+            bytes_max,
+        }
     }
 
-    pub(in crate::engine) fn push(&self, entry: Arc<LogEntry>) {
+    /// `entry` is called only if somebody follows the commits.
+    pub(in crate::engine) fn push(&self, entry: impl FnOnce() -> LogEntry) {
+        // A write that a new reader misses here was not committed after that reader had begun.
+        if !self.has_readers.load(Ordering::Acquire) {
+            return;
+        }
+        let entry = Arc::new(entry());
         let (bytes, is_urgent) = (entry.bytes(), entry.ack);
         let mut ring = self.ring.lock();
         // A reader waits only once it has taken everything.
@@ -92,6 +107,7 @@ impl CommitFeed {
         let mut ring = commits.ring.lock();
         let (reader, end) = (ring.readers.last_key_value().map_or(0, |(last, _)| last + 1), ring.end());
         ring.readers.insert(reader, end);
+        commits.has_readers.store(true, Ordering::Release);
         drop(ring);
         Self { commits, reader, skipped: 0 }
     }
@@ -138,6 +154,8 @@ impl CommitFeed {
 
 impl Drop for CommitFeed {
     fn drop(&mut self) {
-        self.commits.ring.lock().readers.remove(&self.reader);
+        let mut ring = self.commits.ring.lock();
+        ring.readers.remove(&self.reader);
+        self.commits.has_readers.store(!ring.readers.is_empty(), Ordering::Release);
     }
 }

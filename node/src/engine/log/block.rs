@@ -44,18 +44,23 @@ impl LogEntry {
     /// About what it takes in memory, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.fragment.len() + ENTRY_BYTES
+        self.view().bytes()
+    }
+
+    pub(in crate::engine) fn view(&self) -> EntryView<'_> {
+        let &Self { origin, seq, key, ack, ref fragment, .. } = self;
+        EntryView { origin, seq, key, ack, fragment }
     }
 }
 
-/// An entry within the bytes of a block.
+/// An entry whose fragment is borrowed, as from the bytes of a block.
 #[derive(Clone, Copy)]
 pub(in crate::engine) struct EntryView<'a> {
     pub(in crate::engine) origin: Origin,
     pub(in crate::engine) seq: u64,
     pub(in crate::engine) key: Key,
-    ack: bool,
-    fragment: &'a [u8],
+    pub(in crate::engine) ack: bool,
+    pub(in crate::engine) fragment: &'a [u8],
 }
 
 impl<'a> EntryView<'a> {
@@ -67,6 +72,11 @@ impl<'a> EntryView<'a> {
         let ack = rest.split_off_first()? & ACK != 0;
         let length = take_number(rest)?;
         Some(Self { origin, seq, key, ack, fragment: rest.split_off(..length)? })
+    }
+
+    /// As [`LogEntry::bytes`].
+    pub(super) fn bytes(&self) -> usize {
+        self.fragment.len() + ENTRY_BYTES
     }
 
     /// A copy, which does not keep the block in memory.
@@ -105,12 +115,12 @@ impl Block {
         Self { number, hlc, ..Self::default() }
     }
 
-    pub(super) fn push(&mut self, entry: &LogEntry) {
+    pub(super) fn push(&mut self, entry: EntryView<'_>) {
         put_origin(&mut self.encoded, entry.origin);
         put_number(&mut self.encoded, entry.seq);
         self.encoded.extend_from_slice(&entry.key.0);
         self.encoded.push(if entry.ack { ACK } else { 0 });
-        put_bytes(&mut self.encoded, &entry.fragment);
+        put_bytes(&mut self.encoded, entry.fragment);
         self.count += 1;
         self.bytes += entry.bytes();
     }
@@ -144,7 +154,8 @@ impl Block {
     }
 
     pub(in crate::engine) fn encode(&self) -> Vec<u8> {
-        let mut out = Vec::with_capacity(self.encoded.len() + 32);
+        // With room for a seal.
+        let mut out = Vec::with_capacity(self.encoded.len() + 64);
         out.push(VERSION);
         put_number(&mut out, self.hlc);
         put_number(&mut out, self.count);
@@ -164,7 +175,7 @@ impl Block {
         let count = take_number(&mut rest).ok_or(Malformed)?;
         let mut block = Self { number, hlc, count, bytes: 0, encoded: rest.to_vec() };
         for _ in 0..count {
-            block.bytes += ENTRY_BYTES + EntryView::take(&mut rest).ok_or(Malformed)?.fragment.len();
+            block.bytes += EntryView::take(&mut rest).ok_or(Malformed)?.bytes();
         }
         if rest.is_empty() { Ok(block) } else { Err(Malformed) }
     }
@@ -178,7 +189,7 @@ mod tests {
 
     fn block(number: u64, hlc: u64, entries: &[LogEntry]) -> Block {
         let mut block = Block::new(number, hlc);
-        entries.iter().for_each(|entry| block.push(entry));
+        entries.iter().for_each(|entry| block.push(entry.view()));
         block
     }
 

@@ -25,6 +25,10 @@ use crate::engine::error::EngineError;
 use crate::store::keys::{BlockKey, StoreKey};
 use crate::store::{Store, StoreError, Tree};
 
+/// The writer is woken for so many blocks, unless somebody waits or the interval is over. Each turn of it takes two
+/// switches between threads.
+const DUE_BLOCKS: usize = 4;
+
 /// How far the writer has come.
 #[derive(Debug, Clone, Default)]
 struct Progress {
@@ -98,7 +102,7 @@ impl Log {
 
     /// Adds an entry; says in which block it will be. Stamps above `hlc_max` are of a clock that was
     /// wrong: later blocks do not name them, or a start would wait for that time as long as there is a log.
-    pub(super) fn append(&self, entry: &LogEntry, hlc: u64, hlc_max: u64) -> Result<u64, EngineError> {
+    pub(super) fn append(&self, entry: EntryView<'_>, hlc: u64, hlc_max: u64) -> Result<u64, EngineError> {
         let mut blocks = self.blocks.lock();
         if blocks.failed {
             return Err(self.failure());
@@ -117,8 +121,9 @@ impl Log {
         if is_full {
             self.close(&mut blocks);
         }
+        let is_due = is_full && blocks.closed.len() >= DUE_BLOCKS;
         drop(blocks);
-        if is_full {
+        if is_due {
             self.wake.notify_one();
         }
         self.grown.notify_waiters();

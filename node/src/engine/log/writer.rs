@@ -85,7 +85,7 @@ impl Log {
     ) -> Result<(), StoreError> {
         let Some(whole) = read_block(store, number)? else { return Ok(()) };
         let mut block = Block::new(number, whole.hlc);
-        whole.entries().filter(stays).for_each(|entry| block.push(&entry.to_entry()));
+        whole.entries().filter(stays).for_each(|entry| block.push(entry));
         let bytes = block.encode();
         let mut blocks = self.blocks.lock();
         if let Some(recent) = blocks.recent.remove(&number) {

@@ -1,9 +1,11 @@
 //! PURE. The records of a partition that are in memory, and which of them may be evicted.
 
+use std::hint::black_box;
+
 use bytes::Bytes;
 
 use super::PartitionState;
-use crate::session::Key;
+use crate::session::{Key, Origin};
 
 /// The memory that a cached record takes beside its bytes.
 pub(in crate::engine) const SLOT_BYTES: usize = 96;
@@ -65,6 +67,12 @@ impl PartitionState {
 
     pub(in crate::engine) fn prefetch_slot(&self, key: &Key) {
         self.slots.prefetch(key);
+    }
+
+    /// Has the CPU load what each write of an origin changes, beside its record.
+    pub(in crate::engine) fn prefetch_write(&self, origin: &Origin) {
+        self.index.prefetch(origin);
+        black_box((self.last_given(origin), self.bytes(), self.digest.records, self.first_block));
     }
 
     /// Puts a record into memory that has no slot.

@@ -124,9 +124,9 @@ impl Deltas {
     }
 
     /// As [`Self::changed`], of attributes alone.
-    pub(super) fn overwritten<'n>(&mut self, key: &Key, names: impl Iterator<Item = &'n Name>) {
+    pub(super) fn overwritten<'n>(&mut self, key: &Key, names: impl Iterator<Item = &'n str>) {
         if let Some(Base { changed: Changed::Entries(entries), .. }) = self.bases.get_mut(key) {
-            entries.attributes.extend(names.cloned());
+            entries.attributes.extend(names.map(Name::from));
         }
     }
 

@@ -36,7 +36,7 @@ pub(super) use snapshot::{Snapshot, Taken};
 use super::digest::{PartitionDigest, hash};
 use super::log::Index;
 use crate::session::codec::patch::Patch;
-use crate::session::{Key, Name, VersionVector};
+use crate::session::{Key, VersionVector};
 use ahead_of_log::AheadOfLog;
 use cache::Slot;
 use deltas::{Changed, Deltas};
@@ -247,7 +247,7 @@ impl PartitionState {
     }
 
     /// Overwrites attributes of a record that is in memory; in place unless somebody else holds it.
-    pub(super) fn patch<'n>(&mut self, key: Key, patch: &Patch, names: impl Iterator<Item = &'n Name>) {
+    pub(super) fn patch<'n>(&mut self, key: Key, patch: &Patch, names: impl Iterator<Item = &'n str>) {
         self.filter.iter().for_each(|filter| filter.changed(&key));
         self.deltas.overwritten(&key, names);
         self.set(key, |held| held.map(|held| patch.apply(held)));

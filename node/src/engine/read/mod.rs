@@ -9,5 +9,5 @@ mod scan;
 mod summary;
 mod wait;
 
-pub(crate) use prefetch::Prefetch;
+pub(crate) use prefetch::PREFETCH_CALLS;
 pub use record::Record;

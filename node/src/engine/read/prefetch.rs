@@ -1,38 +1,44 @@
-//! Has the CPU load what a later call needs while it works on an earlier one. Without that, a third of a read from memory
-//! is the wait for a few cache lines.
+//! Has the CPU load what several calls need, before the first one is made. A call follows a chain of pointers, each to
+//! memory that is rarely in the CPU's cache. One link of all chains is followed at a time, so that the waits overlap.
 
 use prefetch_index::prefetch_index;
+use smallvec::SmallVec;
 
 use crate::engine::Engine;
 use crate::session::Key;
+
+/// How many calls are best prepared together. Their partitions are locked meanwhile, so more would hinder other threads.
+pub(crate) const PREFETCH_CALLS: usize = 8;
 
 const CACHE_LINE_BYTES: usize = 64;
 /// The CPU finds the rest of a longer record by itself.
 const RECORD_BYTES_MAX: usize = 1 << 10;
 
-/// What is loaded. The slot tells where the record is, so it comes a call earlier.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Prefetch {
-    Slot,
-    Record,
-    /// And what a write of it changes in the partition.
-    RecordToWrite,
-}
-
 impl Engine {
-    /// A hint, which waits for no lock and changes no answer.
-    pub(crate) fn prefetch(&self, key: &Key, what: Prefetch) {
-        let cell = self.shared.cell(key.partition(self.shared.config.partition_count));
-        let Some(mut partition) = cell.and_then(|cell| cell.state.try_lock()) else { return };
-        if what == Prefetch::Slot {
-            return partition.prefetch_slot(key);
+    /// The first link: the lock of a key's partition. A hint, as [`Self::prefetch`] is.
+    pub(crate) fn prefetch_partition(&self, key: &Key) {
+        prefetch_index(&self.shared.cells, key.partition(self.shared.config.partition_count).0.into());
+    }
+
+    /// The other links, for keys and whether they will be written. A hint, which waits for no lock and changes no answer.
+    pub(crate) fn prefetch(&self, calls: impl Iterator<Item = (Key, bool)>) {
+        let (shared, origin) = (&self.shared, self.origin());
+        let lock = |(key, is_written): (Key, bool)| {
+            let cell = shared.cell(key.partition(shared.config.partition_count))?;
+            Some((cell.state.try_lock()?, key, is_written))
+        };
+        // All locks first: the CPU does not look ahead past an atomic operation.
+        let mut locked: SmallVec<[_; PREFETCH_CALLS]> = calls.filter_map(lock).collect();
+        for (partition, key, _) in &locked {
+            partition.prefetch_slot(key);
         }
-        if what == Prefetch::RecordToWrite {
-            partition.index.prefetch(&self.origin());
+        for (partition, ..) in locked.iter().filter(|(.., is_written)| *is_written) {
+            partition.prefetch_write(&origin);
         }
-        let Some(record) = partition.cached(key) else { return };
-        (0..record.len().min(RECORD_BYTES_MAX))
-            .step_by(CACHE_LINE_BYTES)
-            .for_each(|at| prefetch_index(record, at));
+        for (partition, key, _) in &mut locked {
+            let Some(record) = partition.cached(key) else { continue };
+            let lines = (0..record.len().min(RECORD_BYTES_MAX)).step_by(CACHE_LINE_BYTES);
+            lines.for_each(|at| prefetch_index(record, at));
+        }
     }
 }

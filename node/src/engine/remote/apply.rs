@@ -195,7 +195,7 @@ impl Shared {
         hlc: u64,
         apply: impl FnOnce(&mut PartitionState),
     ) -> Result<Outcome, EngineError> {
-        let (dot, block) = (entry.dot(), self.log.append(entry, hlc, u64::MAX)?);
+        let (dot, block) = (entry.dot(), self.log.append(entry.view(), hlc, u64::MAX)?);
         if partition.vectors.add(dot) != Added::New {
             return Ok(Outcome::Known);
         }

@@ -139,7 +139,7 @@ impl Shared {
         let whole = || Some(self.merged_whole(partition.cached(&key)?, fragment.clone()).ok()?.1);
         let expected = self.config.verify_excerpts.then(whole);
         let names = fragment.body().into_iter().flat_map(|body| body.attributes.keys());
-        partition.patch(key, &patch, names);
+        partition.patch(key, &patch, names.map(|name| &**name));
         let is_same = expected.is_none_or(|it| it.as_ref() == partition.cached(&key));
         assert!(is_same, "a patch is not the merge into the whole session");
     }

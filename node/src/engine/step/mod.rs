@@ -10,7 +10,7 @@ use crate::session::{
 use crate::engine::command::{Changes, Command, Create, Expectation, Reply, Rotate, SetChange, Update};
 use crate::engine::validate::limits::{check_auth, check_changes, check_create, check_grace, check_state};
 use merge::merge;
-pub(super) use overwrite::{Overwrite, overwrite};
+pub(super) use overwrite::{Overwrite, overwrite, overwritten};
 
 /// A touch is passed over unless it moves the idle deadline by more than this share of the idle time-out.
 const TOUCH_SHARE: u64 = 20;

@@ -1,7 +1,7 @@
 //! PURE. Checks a command, and the session that it would make, against the limits on sessions.
 
 use crate::session::rotation::GRACE_MS_MAX;
-use crate::session::{AuthBlock, Body, Members, SessionLimits, Unread};
+use crate::session::{AttributeRef, AuthBlock, Body, Members, SessionLimits, Unread};
 
 use crate::engine::command::{Changes, Create};
 use crate::engine::step::StepError;
@@ -26,18 +26,34 @@ pub(in crate::engine) fn check_changes(changes: &Changes, limits: &SessionLimits
         .chain(changes.add_counters.iter().map(|(name, _)| name))
         .chain(changes.change_sets.iter().map(|change| &change.name));
     for name in names {
-        if name.is_empty() {
-            return Err(StepError::InvalidArgument { field: "name", detail: "must not be empty".into() });
-        }
-        at_most("name_bytes_max", name.len(), limits.name_bytes_max)?;
+        check_name(name, limits)?;
     }
     for (_, value) in &changes.set_attributes {
-        at_most("value_bytes_max", value.bytes.len(), limits.value_bytes_max)?;
+        check_value(&value.bytes, limits)?;
     }
     for member in changes.change_sets.iter().flat_map(|change| &change.add) {
         at_most("member_bytes_max", member.len(), limits.member_bytes_max)?;
     }
     Ok(())
+}
+
+pub(in crate::engine) fn check_attribute(
+    attribute: AttributeRef<'_>,
+    limits: &SessionLimits,
+) -> Result<(), StepError> {
+    check_name(attribute.name, limits)?;
+    check_value(attribute.bytes, limits)
+}
+
+fn check_name(name: &str, limits: &SessionLimits) -> Result<(), StepError> {
+    if name.is_empty() {
+        return Err(StepError::InvalidArgument { field: "name", detail: "must not be empty".into() });
+    }
+    at_most("name_bytes_max", name.len(), limits.name_bytes_max)
+}
+
+fn check_value(value: &[u8], limits: &SessionLimits) -> Result<(), StepError> {
+    at_most("value_bytes_max", value.len(), limits.value_bytes_max)
 }
 
 pub(in crate::engine) fn check_auth(auth: &AuthBlock, limits: &SessionLimits) -> Result<(), StepError> {

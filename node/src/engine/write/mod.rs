@@ -17,7 +17,9 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::PartitionState;
 use crate::engine::partition::idempotency::Window;
 use crate::engine::shared::{Cell, Shared};
-use crate::session::{Dot, Key, Partition, SecretHash, SessionLimits, SessionView, VersionVector};
+use crate::session::{
+    AttributeRefs, Dot, Key, Partition, SecretHash, SessionLimits, SessionView, VersionVector,
+};
 use crate::telemetry::TraceParent;
 use commit::Attempt;
 
@@ -140,24 +142,21 @@ impl Engine {
         Some((committed, block))
     }
 
-    /// Makes an update of a record in memory as a buffered write, for a caller that needs neither state nor causal token,
-    /// and has no idempotency key. `update` runs under the partition's lock, as with [`Self::inspect_now`]. False: nothing
-    /// has changed.
-    pub(crate) fn update_now(
+    /// Sets attributes of a record in memory as a buffered write, for a caller that needs neither state nor causal token,
+    /// and has no idempotency key. `update` tells what becomes of the idle deadline, and has no changes of its own. `find`
+    /// runs under the partition's lock, as with [`Self::inspect_now`]. False: nothing has changed.
+    pub(crate) fn set_now<'a>(
         &self,
         key: Key,
+        update: &Update,
         options: &ExecuteOptions,
-        update: impl FnOnce(&Bytes) -> Option<Update>,
+        find: impl FnOnce(&mut SessionView<'_>) -> Option<AttributeRefs<'a>>,
     ) -> bool {
         let shared = &self.shared;
         let Some((_, cell)) = shared.cell_of(&key).ok().filter(|_| shared.has_room()) else { return false };
         let outcome = shared.with(cell, |state| {
-            // A released partition has no record in memory.
-            let command = Command::Update(update(state.cached(&key)?)?);
-            let outcome = shared.apply_command(state, key, &command, options, shared.trusted_wall_ms().ok()?);
-            outcome
-                .ok()
-                .filter(|outcome| outcome.block.is_some() || is_durable(state, &key, Durability::Buffered))
+            let outcome = shared.apply_found(state, key, update, options, find);
+            outcome.filter(|outcome| outcome.block.is_some() || is_durable(state, &key, Durability::Buffered))
         });
         let Some(outcome) = outcome else { return false };
         shared.after_command(cell, outcome.dot);

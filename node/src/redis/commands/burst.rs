@@ -4,21 +4,23 @@
 //! left unchanged to the code that knows all cases.
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::arguments::{MILLISECONDS, Options, SECONDS, TimeForm, name_of, timeout};
 use super::{Command, role_of};
+use crate::coordinator::GROUP_CALLS;
 use crate::redis::connection::{Connection, SEND_BYTES};
 use crate::redis::keyspace::{Condition, KeyBurst, LocatedKey, Ttl};
 use crate::redis::protocol::{Reader, Reply, Version};
 
 const NAMES: [&str; 8] = ["GET", "SET", "EXPIRE", "SETEX", "PSETEX", "PEXPIRE", "EXPIREAT", "PEXPIREAT"];
-/// Room for the replies of most bursts.
-const REPLY_BYTES: usize = 12 << 10;
 
 /// What a connection does after a burst.
 pub(in crate::redis) enum Next {
     /// Another one.
     Burst,
+    /// Another one, after other connections have had their turn: a pipeline was answered.
+    Yield,
     /// [`Connection::execute`] the next command.
     Execute,
     /// [`Connection::finish`] the next command.
@@ -27,41 +29,47 @@ pub(in crate::redis) enum Next {
 
 impl Connection {
     /// Answers the commands that were read, up to the first one that may have to wait.
-    pub(in crate::redis) fn execute_burst(&self, reader: &mut Reader, out: &mut Vec<u8>) -> Next {
+    pub(in crate::redis) fn execute_burst(&mut self, reader: &mut Reader, out: &mut Vec<u8>) -> Next {
         let is_plain = self.is_admitted() && self.queue.is_none() && self.subscriber.is_none();
         let is_known = reader.commands().next().and_then(known).is_some();
-        let Some(mut burst) = (is_plain && is_known).then(|| self.keyspace.burst(self.database)).flatten()
-        else {
+        let burst = if is_plain && is_known { self.keyspace.burst(self.database) } else { None };
+        let Some(mut burst) = burst else {
             return Next::Execute;
         };
-        out.reserve(REPLY_BYTES);
+        out.reserve(reader.commands().map(reply_bytes).sum());
         let (answered, next) = self.answer_all(&mut burst, reader, out);
+        drop(burst);
         reader.skip(answered);
+        let earlier = if matches!(next, Next::Finish) { 0 } else { self.answered_in_bursts };
+        self.answered_in_bursts = GROUP_CALLS.min(earlier + answered);
         next
     }
 
-    /// While one command is answered, the CPU loads the record of the next one, and the slot of the one after that.
+    /// The records of a group of commands are loaded together. That work is lost for commands behind one that has to wait,
+    /// so a group is no longer than the run of commands that needed no wait.
     fn answer_all(&self, burst: &mut KeyBurst<'_>, reader: &Reader, out: &mut Vec<u8>) -> (usize, Next) {
-        let mut commands = reader.commands().map_while(known).fuse();
-        let mut locate =
-            |burst: &KeyBurst<'_>| commands.next().map(|(name, key, rest)| (name, burst.locate(key), rest));
-        let prefetch = |burst: &KeyBurst<'_>, command: &Option<(&str, LocatedKey<'_>, _)>| {
-            command.iter().for_each(|(name, key, _)| burst.prefetch(*key, *name != "GET"));
-        };
-        let (mut first, mut second, mut answered) = (locate(burst), locate(burst), 0);
-        prefetch(burst, &first);
-        while let Some((name, key, rest)) = first.filter(|_| out.len() < SEND_BYTES) {
-            prefetch(burst, &second);
-            (first, second) = (second, locate(burst));
-            let namespace = self.keyspace.namespace(self.database);
-            if let Err(refused) = self.keyspace.caller().admit(name, role_of(name), namespace) {
-                Reply::from(refused).write(self.version, out);
-            } else if answer(burst, name, key, rest, out).is_none() {
-                return (answered, Next::Finish);
+        let (mut commands, mut answered) = (reader.commands().map_while(known).fuse(), 0);
+        let mut group = SmallVec::<[_; GROUP_CALLS]>::new();
+        loop {
+            let next = commands.by_ref().take((self.answered_in_bursts + answered).clamp(1, GROUP_CALLS));
+            group.extend(next.map(|(name, key, rest)| (name, burst.locate(key), rest)));
+            if group.is_empty() {
+                return (answered, if answered < GROUP_CALLS { Next::Burst } else { Next::Yield });
             }
-            answered += 1;
+            burst.prefetch(group.iter().map(|(name, key, _)| (*key, *name != "GET")));
+            for (name, key, rest) in group.drain(..) {
+                let namespace = self.keyspace.namespace(self.database);
+                if let Err(refused) = self.keyspace.caller().admit(name, role_of(name), namespace) {
+                    Reply::from(refused).write(self.version, out);
+                } else if answer(burst, name, key, rest, out).is_none() {
+                    return (answered, Next::Finish);
+                }
+                answered += 1;
+                if out.len() >= SEND_BYTES {
+                    return (answered, Next::Burst);
+                }
+            }
         }
-        (answered, Next::Burst)
     }
 
     /// Carries out a command that a burst has admitted, so that it counts once against the client's limit.
@@ -77,6 +85,11 @@ impl Connection {
 fn known<'a, Parts: Iterator<Item = &'a [u8]>>(mut parts: Parts) -> Option<(&'static str, &'a [u8], Parts)> {
     let (name, key) = (parts.next()?, parts.next()?);
     Some((NAMES.into_iter().find(|known| name.eq_ignore_ascii_case(known.as_bytes()))?, key, parts))
+}
+
+/// Room for the reply to most commands: a session for `GET`, which has two parts, and a word for the others.
+fn reply_bytes(parts: impl ExactSizeIterator) -> usize {
+    if parts.len() == 2 { 768 } else { 8 }
 }
 
 /// None: nothing has changed, and nothing was answered.

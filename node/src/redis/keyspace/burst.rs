@@ -39,14 +39,14 @@ impl KeyBurst<'_> {
     /// Finds where a key is, and has the CPU begin to load what tells more.
     pub(in crate::redis) fn locate<'n>(&self, name: &'n [u8]) -> LocatedKey<'n> {
         let target = self.keyspace.calls.locate(self.keyspace.namespace(self.database), &first_id(name));
-        self.calls.prefetch_slot(target);
-        self.keyspace.recent.prefetch(target.key.0);
+        self.calls.prefetch_partition(target);
         LocatedKey { name, target }
     }
 
-    /// Has the CPU load the record of a key.
-    pub(in crate::redis) fn prefetch(&self, key: LocatedKey<'_>, is_written: bool) {
-        self.calls.prefetch_record(key.target, is_written);
+    /// Has the CPU load the records of keys, of which some will be written.
+    pub(in crate::redis) fn prefetch<'n>(&self, keys: impl Iterator<Item = (LocatedKey<'n>, bool)> + Clone) {
+        self.keyspace.recent.prefetch(keys.clone().map(|(key, _)| key.target.key.0));
+        self.calls.prefetch(keys.map(|(key, is_written)| (key.target, is_written)));
     }
 
     /// Shows a string, for a request that may write it later.

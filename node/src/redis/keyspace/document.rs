@@ -27,14 +27,16 @@ pub(super) type Member<'a> = (&'a str, &'a [u8]);
 
 /// As [`split`], of an object with the same names in the same order as a known one; none of any other text. Values that
 /// have stayed the same are compared, not parsed.
-pub(super) fn values_like<'a>(known: &[Member<'a>], mut text: &'a [u8]) -> Option<Vec<Member<'a>>> {
+pub(super) fn values_like<'a>(known: &[Member<'_>], mut text: &'a [u8]) -> Option<Vec<Member<'a>>> {
     let mut members = Vec::with_capacity(known.len());
     for (name, old) in known.iter().copied().take_while(|(name, _)| !needs_escape(name)) {
         let before = if members.is_empty() { b"{\"" } else { b",\"" };
-        text = text.strip_prefix(before)?.strip_prefix(name.as_bytes())?.strip_prefix(b"\":")?;
+        let (written, rest) = text.strip_prefix(before)?.split_at_checked(name.len())?;
+        let name = str::from_utf8(written).ok().filter(|written| *written == name)?;
+        text = rest.strip_prefix(b"\":")?;
         let value;
         (value, text) = match text.strip_prefix(old) {
-            Some(rest @ [b',' | b'}', ..]) => (old, rest),
+            Some([b',' | b'}', ..]) => text.split_at(old.len()),
             _ => {
                 let new = <&RawValue>::deserialize(&mut serde_json::Deserializer::from_slice(text)).ok()?;
                 (new.get().as_bytes(), text.strip_prefix(new.get().as_bytes())?)

@@ -10,18 +10,20 @@ use std::time::Duration;
 
 use hashbrown::HashTable;
 use parking_lot::Mutex;
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::content::Content;
 use super::document::may_be_json;
 use super::rules::Rule;
+use crate::coordinator::GROUP_CALLS;
 
 /// No request is longer under way.
 const AGE_MAX_S: u32 = 60;
 /// Reads of one key.
 const READS_MAX: u8 = 16;
 /// Keys are spread over so many locks.
-const SHARDS: usize = 16;
+const SHARDS: usize = 32;
 /// Memory for the reads of a shard; beyond it the older ones are forgotten.
 const SHARD_BYTES_MAX: usize = (64 << 20) / SHARDS;
 /// What one run takes beside its text.
@@ -106,7 +108,7 @@ struct Reads {
     count: u8,
 }
 
-/// Reads of the same content within one second, as the requests for one page make them.
+/// Reads of the same content in a row, as the requests for one page make them. All count as old as the newest one.
 struct Run {
     seen: Seen,
     at_s: u32,
@@ -130,12 +132,14 @@ impl Recent {
         drop(forgotten);
     }
 
-    /// Has the CPU load the reads of a key.
-    pub(super) fn prefetch(&self, digest: Digest) {
-        let Some(shard) = self.shard(digest).try_lock() else { return };
-        if let Some(reads) = shard.younger.keys.iter_hash(bucket(digest)).next() {
-            // They may lie in two cache lines.
-            (0..2).for_each(|at| prefetch_index::prefetch_index(std::slice::from_ref(reads), at));
+    /// Has the CPU load the reads of some keys. All locks first, so that the waits for memory overlap.
+    pub(super) fn prefetch(&self, digests: impl Iterator<Item = Digest>) {
+        let lock = |digest| Some((self.shard(digest).try_lock()?, digest));
+        for (shard, digest) in &digests.filter_map(lock).collect::<SmallVec<[_; GROUP_CALLS]>>() {
+            if let Some(reads) = shard.younger.keys.iter_hash(bucket(*digest)).next() {
+                // They may lie in two cache lines.
+                (0..2).for_each(|at| prefetch_index::prefetch_index(std::slice::from_ref(reads), at));
+            }
         }
     }
 
@@ -198,9 +202,9 @@ impl Generation {
             return;
         };
         reads.count = READS_MAX.min(reads.count + 1);
-        let of = |run: &Run| (run.at_s, run.seen.life(), run.seen.hash());
+        let of = |run: &Run| (run.seen.life(), run.seen.hash());
         if of(&reads.newest) == of(&run) {
-            reads.newest.count = READS_MAX.min(reads.newest.count + 1);
+            (reads.newest.at_s, reads.newest.count) = (run.at_s, READS_MAX.min(reads.newest.count + 1));
             return;
         }
         self.bytes += run.seen.bytes();
@@ -280,6 +284,15 @@ mod tests {
         assert_eq!(recent.take(key(1), NOW), Some(seen(1, 0)));
         assert_eq!(recent.take(key(1), NOW), None);
         assert_eq!(recent.take(key(2), NOW + TOO_OLD), None, "no request is so long under way");
+    }
+
+    #[test]
+    fn a_read_that_repeats_an_old_one_counts_from_its_own_time() {
+        let recent = Recent::default();
+        recent.remember(key(2), Seen::Nothing, NOW);
+        recent.remember(key(1), seen(1, 0), NOW);
+        recent.remember(key(1), seen(1, 0), NOW + TOO_OLD / 2);
+        assert_eq!(recent.take(key(1), NOW + TOO_OLD), Some(seen(1, 0)));
     }
 
     proptest! {

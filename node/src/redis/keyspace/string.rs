@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use bytes::Bytes;
+use smallvec::smallvec;
 
 use super::content::{KEY, MEMBERS, VALUE};
 use super::document::{Member, in_order, join, may_be_json, values_like};
@@ -11,7 +11,7 @@ use super::principal::name_in;
 use super::recent::Seen;
 use super::rules::Rule;
 use crate::session::view::Entry;
-use crate::session::{Name, SessionView, Value, ValueKind};
+use crate::session::{AttributeRef, AttributeRefs, SessionView, ValueKind};
 
 /// See the module.
 pub(super) enum HeldString<'r> {
@@ -53,23 +53,22 @@ impl<'r> HeldString<'r> {
 
     /// The attributes that a write of a value sets in the first life, names ascending. None if the write does more: adds
     /// or removes one, or logs in another user than `principal`.
-    pub(super) fn overwritten(
+    pub(super) fn overwritten<'v>(
         &self,
-        value: &[u8],
+        value: &'v [u8],
         rule: &Rule,
         seen: Option<&Seen>,
         principal: &str,
-    ) -> Option<Vec<(Name, Value)>> {
-        let attribute =
-            |name, kind, bytes| (Name::from(name), Value { kind, bytes: Bytes::copy_from_slice(bytes) });
+    ) -> Option<AttributeRefs<'v>> {
         match self {
             _ if seen.and_then(Seen::life).is_some_and(|life| life > 0) => None,
-            _ if seen.is_some_and(|seen| seen.is(value)) => Some(Vec::new()),
+            _ if seen.is_some_and(|seen| seen.is(value)) => Some(AttributeRefs::new()),
             Self::Whole(_) if rule.is_json && may_be_json(value) => None,
             Self::Whole(_) => {
                 let is_same_user = rule.principal.is_empty()
                     || name_in(value, &rule.principal).is_none_or(|it| it == principal);
-                is_same_user.then(|| vec![attribute(VALUE, ValueKind::Data, value)])
+                let whole = AttributeRef { name: VALUE, kind: ValueKind::Data, bytes: value };
+                is_same_user.then(|| smallvec![whole])
             }
             Self::Members(held) if rule.is_json => {
                 let read = match seen {
@@ -78,11 +77,12 @@ impl<'r> HeldString<'r> {
                 };
                 let changed =
                     values_like(read, value)?.into_iter().zip(read).filter(|(new, old)| new.1 != old.1);
-                let mut set =
-                    Vec::from_iter(changed.map(|((name, new), _)| attribute(name, ValueKind::Json, new)));
-                set.sort_unstable();
+                let kind = ValueKind::Json;
+                let mut set: AttributeRefs<'_> =
+                    changed.map(|((name, bytes), _)| AttributeRef { name, kind, bytes }).collect();
+                set.sort_unstable_by_key(|attribute| attribute.name);
                 let user = rule.principal.first().map(String::as_str);
-                set.iter().all(|(name, _)| Some(&**name) != user).then_some(set)
+                set.iter().all(|attribute| Some(attribute.name) != user).then_some(set)
             }
             Self::Members(_) => None,
         }

@@ -118,13 +118,17 @@ impl Encoder {
 
     pub(super) fn value(&mut self, value: Option<&Value>) {
         let Some(value) = value else { return self.out.varint(0) };
-        let kind = match value.kind {
+        self.value_bytes(value.kind, &value.bytes);
+    }
+
+    pub(super) fn value_bytes(&mut self, kind: ValueKind, bytes: &[u8]) {
+        let kind = match kind {
             ValueKind::Data => 1,
             ValueKind::Text => 2,
             ValueKind::Json => 3,
         };
-        self.out.varint((value.bytes.len() as u64) << 2 | kind);
-        self.out.raw(&value.bytes);
+        self.out.varint((bytes.len() as u64) << 2 | kind);
+        self.out.raw(bytes);
     }
 
     fn duration_ms(&mut self, duration_ms: Option<&u64>) {

@@ -15,7 +15,7 @@ const UNIT_SHIFT: u8 = 2;
 pub(super) const VERSION_SHIFT: u8 = 4;
 
 /// The head of a record, its namespace still in place.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Head<'a> {
     pub(crate) revoked: bool,
     pub(crate) complete: bool,

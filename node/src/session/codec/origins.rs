@@ -9,7 +9,7 @@ use crate::session::{Origin, ReplicaId, Root, Session, VersionVector};
 
 /// The creator first, the others ascending. Each call reads several records, and most records have few origins, so
 /// those need no allocation.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Origins {
     table: SmallVec<[Origin; 4]>,
     /// Of those after the creator, whether anything has named them.

@@ -15,7 +15,11 @@ use super::head::{self, Head};
 use super::origins::Origins;
 use super::write::Writer;
 use super::{DecodeError, DecodeLimits, Section, Unread};
-use crate::session::{Dot, Name, Session, SessionView, Value};
+use crate::session::{AttributeRef, Dot, Session, SessionView};
+
+/// A record up to this length is copied if a patch changes its length. To resize it, the allocator would look it up in
+/// tables that are rarely in the CPU's cache.
+const COPIED_BYTES_MAX: usize = 2 << 10;
 
 /// For each origin its highest dot, origins ascending.
 type Clock = SmallVec<[Dot; 2]>;
@@ -41,14 +45,16 @@ pub(crate) struct Located<'r> {
 pub(crate) struct Patch {
     /// Ascending: a range of the record, and the range of `bytes` that replaces it.
     splices: SmallVec<[(Range<usize>, Range<usize>); 2]>,
-    bytes: Vec<u8>,
+    /// The fragment of a new write, then what the splices name.
+    bytes: Writer,
+    fragment_bytes: usize,
 }
 
 impl<'r> Located<'r> {
     /// Finds attributes. None unless the record has all of them, and their names ascend.
     pub(crate) fn find<'n>(
         view: SessionView<'r>,
-        names: impl Iterator<Item = &'n Name>,
+        names: impl Iterator<Item = &'n str>,
     ) -> Result<Option<Self>, DecodeError> {
         if view.has_ended() || !view.is_complete() || !Section::LastSeen.is_in(view.sections) {
             return Ok(None);
@@ -79,69 +85,71 @@ impl<'r> Located<'r> {
         Ok(names.next().is_none().then_some(located))
     }
 
-    /// A new write of the attributes that were found, and its encoded fragment. A last use of 0 moves nothing. None if the
-    /// record does not name the write's origin yet, or has seen its dot.
+    /// A new write of the attributes that were found. A last use of 0 moves nothing. None if the record does not name the
+    /// write's origin yet, or has seen its dot.
     pub(crate) fn write(
         mut self,
         (dot, hlc): (Dot, u64),
-        values: &[(Name, Value)],
+        attributes: &[AttributeRef<'_>],
         last_seen_ms: u64,
-    ) -> Option<(Patch, Bytes)> {
+    ) -> Option<Patch> {
         for Place { clock, .. } in &mut self.places {
             if !self.origins.contains(dot.origin) || covers(clock, dot) {
                 return None;
             }
             clock.retain(|seen| seen.origin != dot.origin && !planted!(PatchHasSeenNothing));
         }
-        let fragment = self.fragment((dot, hlc), values, last_seen_ms);
-        let patch = self.patch(last_seen_ms, values, |encoder, seen, (_, value)| {
+        let fragment = self.fragment((dot, hlc), attributes, last_seen_ms);
+        Some(self.patch(fragment, last_seen_ms, attributes, |encoder, seen, attribute| {
             encoder.write_head(dot, seen.iter().copied(), hlc, false);
-            encoder.value(Some(value));
-        });
-        Some((patch, fragment))
+            encoder.value_bytes(attribute.kind, attribute.bytes);
+        }))
     }
 
-    fn fragment(&self, (dot, hlc): (Dot, u64), values: &[(Name, Value)], last_seen_ms: u64) -> Bytes {
+    fn fragment(&self, (dot, hlc): (Dot, u64), attributes: &[AttributeRef<'_>], last_seen_ms: u64) -> Writer {
         let named = self.places.iter().flat_map(|place| place.clock.iter().chain([&dot]));
         let mut origins = Origins::new(self.head.created.origin);
         named.for_each(|named| origins.add(named.origin));
-        let (mut out, created_ms) = (Writer::new(256), self.head.created.wall_ms());
+        let values_bytes: usize = attributes.iter().map(|attribute| attribute.bytes.len()).sum();
+        // With room for the patch, which has the values once more.
+        let (mut out, created_ms) = (Writer::new(256 + 2 * values_bytes), self.head.created.wall_ms());
         head::write(&mut out, &Head { complete: false, ..self.head }, &origins);
         out.byte(
-            Section::LastSeen.bit_if(last_seen_ms != 0) | Section::Attributes.bit_if(!values.is_empty()),
+            Section::LastSeen.bit_if(last_seen_ms != 0) | Section::Attributes.bit_if(!attributes.is_empty()),
         );
         if last_seen_ms != 0 {
             out.varint(last_seen_ms.wrapping_sub(created_ms));
         }
         let mut encoder = Encoder { out, origins, created_ms };
-        for (at, ((name, value), place)) in values.iter().zip(&self.places).enumerate() {
-            encoder.out.name(name, at + 1 < values.len());
+        for (at, (attribute, place)) in attributes.iter().zip(&self.places).enumerate() {
+            encoder.out.name(attribute.name, at + 1 < attributes.len());
             encoder.write_head(dot, place.clock.iter().copied(), hlc, false);
-            encoder.value(Some(value));
+            encoder.value_bytes(attribute.kind, attribute.bytes);
         }
-        encoder.out.finish()
+        encoder.out
     }
 
-    /// `put` writes what goes into one place.
+    /// Goes on behind a fragment, which may be empty. `put` writes what goes into one place.
     fn patch<T>(
         self,
+        fragment: Writer,
         last_seen_ms: u64,
         writes: impl IntoIterator<Item = T>,
         put: impl Fn(&mut Encoder, &Clock, T),
     ) -> Patch {
-        let (out, created_ms) = (Writer { out: Vec::with_capacity(1_000) }, self.head.created.wall_ms());
+        let (fragment_bytes, created_ms) = (fragment.out.len(), self.head.created.wall_ms());
         let (mut encoder, mut splices) =
-            (Encoder { out, origins: self.origins, created_ms }, SmallVec::new());
+            (Encoder { out: fragment, origins: self.origins, created_ms }, SmallVec::new());
         if last_seen_ms > self.last_seen_ms {
             encoder.out.varint(last_seen_ms.wrapping_sub(created_ms));
-            splices.push((self.last_seen, 0..encoder.out.out.len()));
+            splices.push((self.last_seen, fragment_bytes..encoder.out.out.len()));
         }
         for (place, write) in self.places.iter().zip(writes) {
             let start = encoder.out.out.len();
             put(&mut encoder, &place.clock, write);
             splices.push((place.writes.clone(), start..encoder.out.out.len()));
         }
-        Patch { splices, bytes: encoder.out.out }
+        Patch { splices, bytes: encoder.out, fragment_bytes }
     }
 }
 
@@ -150,8 +158,8 @@ impl Patch {
     pub(crate) fn of_fragment(record: &Bytes, fragment: &Session, limits: &DecodeLimits) -> Option<Self> {
         let body = super::excerpt::entries_alone(fragment)
             .filter(|it| it.counters.is_empty() && it.sets.is_empty())?;
-        let located =
-            Located::find(SessionView::open(record, limits).ok()?, body.attributes.keys()).ok()??;
+        let names = body.attributes.keys().map(|name| &**name);
+        let located = Located::find(SessionView::open(record, limits).ok()?, names).ok()??;
         if located.head != (Head { complete: true, ..Head::of(fragment) }) {
             return None;
         }
@@ -164,21 +172,27 @@ impl Patch {
                 return None;
             }
         }
-        let patch = located.patch(body.last_seen_ms, body.attributes.values(), |encoder, _, register| {
+        let registers = body.attributes.values();
+        let patch = located.patch(Writer::new(256), body.last_seen_ms, registers, |encoder, _, register| {
             encoder.register(register, Encoder::value);
         });
         (!patch.splices.is_empty()).then_some(patch)
     }
 
+    /// The encoded fragment of a new write.
+    pub(crate) fn fragment(&self) -> &[u8] {
+        &self.bytes.out[..self.fragment_bytes]
+    }
+
     /// How long its record becomes.
     pub(crate) fn patched_bytes(&self, record: &[u8]) -> usize {
-        record.len() + self.bytes.len() - self.splices.iter().map(|(old, _)| old.len()).sum::<usize>()
+        self.splices.iter().fold(record.len(), |bytes, (old, new)| bytes + new.len() - old.len())
     }
 
     /// Changes the record that it was made for. Whoever else holds that record keeps it as it was.
     pub(crate) fn apply(&self, record: Bytes) -> Bytes {
         let bytes = self.patched_bytes(&record);
-        if record.is_unique() {
+        if record.is_unique() && (bytes == record.len() || bytes > COPIED_BYTES_MAX) {
             let mut record = Vec::from(record);
             record.reserve_exact(bytes.saturating_sub(record.len()));
             for (old, new) in self.splices.iter().rev() {
@@ -188,7 +202,7 @@ impl Patch {
                     record.copy_within(rest.clone(), end);
                     record.truncate(end + rest.len());
                 }
-                record[old.start..end].copy_from_slice(&self.bytes[new.clone()]);
+                record[old.start..end].copy_from_slice(&self.bytes.out[new.clone()]);
             }
             // Within one of the allocator's size classes nothing moves.
             return record.into_boxed_slice().into();
@@ -196,7 +210,7 @@ impl Patch {
         let (mut out, mut copied) = (Vec::with_capacity(bytes), 0);
         for (old, new) in &self.splices {
             out.extend_from_slice(&record[copied..old.start]);
-            out.extend_from_slice(&self.bytes[new.clone()]);
+            out.extend_from_slice(&self.bytes.out[new.clone()]);
             copied = old.end;
         }
         out.extend_from_slice(&record[copied..]);

@@ -26,7 +26,7 @@ impl<'a> Reader<'a> {
         self.record.len() - self.rest.len()
     }
 
-    pub(super) fn record(&self) -> &'a Bytes {
+    pub(crate) fn record(&self) -> &'a Bytes {
         self.record
     }
 

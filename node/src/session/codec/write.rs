@@ -34,13 +34,11 @@ impl Writer {
     }
 
     /// What was written, in no more memory than it needs.
-    pub(super) fn finish(self) -> Bytes {
+    pub(super) fn finish(mut self) -> Bytes {
         if self.out.capacity() > SPARE_BYTES_MAX {
-            return self.out.into_boxed_slice().into();
+            return std::mem::take(&mut self.out).into_boxed_slice().into();
         }
-        let written = Bytes::copy_from_slice(&self.out);
-        SPARE.set(self.out);
-        written
+        Bytes::copy_from_slice(&self.out)
     }
 
     pub(super) fn byte(&mut self, byte: u8) {
@@ -74,6 +72,14 @@ impl Writer {
         self.varint(after_ms << 1 | u64::from(counter != 0));
         if counter != 0 {
             self.varint(counter);
+        }
+    }
+}
+
+impl Drop for Writer {
+    fn drop(&mut self) {
+        if (1..=SPARE_BYTES_MAX).contains(&self.out.capacity()) {
+            SPARE.set(std::mem::take(&mut self.out));
         }
     }
 }

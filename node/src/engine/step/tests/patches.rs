@@ -3,9 +3,9 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::session::DecodeLimits;
 use crate::session::codec::patch::Patch;
 use crate::session::laws::history::{CREATED_MS, World, history, merged};
+use crate::session::{DecodeLimits, SessionView};
 
 /// The record after a patch, which is the same whether it is copied or changed in place.
 fn applied(patch: &Patch, record: &Bytes) -> Bytes {
@@ -15,6 +15,16 @@ fn applied(patch: &Patch, record: &Bytes) -> Bytes {
     assert_eq!(patch.apply(before.into()), copied);
     assert_eq!(patch.patched_bytes(record), copied.len());
     copied
+}
+
+/// What an update makes as a patch, if it is one.
+fn patch_of(record: &Bytes, update: &Update, ctx: &StepContext<'_>) -> Option<Overwrite> {
+    overwrite(
+        SessionView::open(record, &DecodeLimits::default()).unwrap(),
+        &overwritten(update)?,
+        update,
+        ctx,
+    )
 }
 
 fn updates() -> impl Strategy<Value = Update> {
@@ -43,15 +53,15 @@ proptest! {
             let current = state.body().filter(|_| seq % 7 > 0).map(|body| body.ids.current_secret());
             let shown = current.unwrap_or(SecretHash::FIRST);
             let ctx = StepContext { dot, stamp, now_ms, shown, limits, unread: Unread::default() };
-            let patched = overwrite(&record, &update, &ctx, &DecodeLimits::default());
+            let patched = patch_of(&record, &update, &ctx);
             let stepped = step(Some(state.clone()), &Command::Update(update), &ctx);
             if let Some(Overwrite::Nothing) = patched {
                 prop_assert!(stepped.as_ref().unwrap().fragment.is_none());
             }
-            if let Some(Overwrite::Patch(patch, fragment)) = patched {
+            if let Some(Overwrite::Patch(patch)) = patched {
                 let stepped = stepped.as_ref().unwrap();
                 prop_assert_eq!(applied(&patch, &record), stepped.state.encode());
-                prop_assert_eq!(Some(fragment), stepped.fragment.as_ref().map(Session::encode));
+                prop_assert_eq!(patch.fragment(), stepped.fragment.as_ref().unwrap().encode());
             }
             state = stepped.map_or(state, |stepped| stepped.state);
         }
@@ -78,9 +88,8 @@ fn the_second_write_of_an_attribute_is_a_patch_at_the_writer_and_at_replicas() {
     let (limits, decode, now_ms) = (&limits(), DecodeLimits::default(), T0_MS + 2);
     let (shown, unread) = (SecretHash::FIRST, Unread::default());
     let ctx = StepContext { dot: dot(3), stamp: stamp(now_ms), now_ms, shown, limits, unread };
-    let Some(Overwrite::Patch(patch, fragment)) = overwrite(&record, &update, &ctx, &decode) else {
-        panic!("no patch")
-    };
+    let Some(Overwrite::Patch(patch)) = patch_of(&record, &update, &ctx) else { panic!("no patch") };
+    let fragment = Bytes::copy_from_slice(patch.fragment());
     let merge = Patch::of_fragment(&record, &Session::decode(&fragment, &decode).unwrap(), &decode).unwrap();
     assert_eq!(applied(&patch, &record), applied(&merge, &record));
     let place = record.as_ptr();
