@@ -24,10 +24,14 @@ const MANY_KEYS: u32 = 200_000;
 const MORE_KEYS: u32 = 400_000;
 /// Calls under way on each connection, and the aims for `SET` and `GET`.
 const PIPELINES: [(u32, &str, &str); 2] = [(1, "≥ 1", "≥ 1"), (PIPELINED, "≥ 1.1", "≥ 1.3")];
-const CALLS: u32 = 100_000;
+const CALLS: u32 = 20_000;
 const PIPELINED: u32 = 16;
-/// The servers take turns, and the median of the ratios counts.
-const ROUNDS: usize = 3;
+/// The servers take turns, and the median of the ratios counts. The turns are short, since a shared machine changes its
+/// speed from one second to the next.
+const ROUNDS: usize = 15;
+/// A node that takes less CPU time in one interval of checkpoints has no work left, in microseconds.
+const IDLE_CPU_US: u64 = 200_000;
+const IDLE_LOOKS_MAX: usize = 20;
 
 /// How `redis-benchmark` reaches the node, and Redis.
 type Servers<'a> = [&'a [String]; 2];
@@ -77,7 +81,7 @@ async fn logged_rates(servers: Servers<'_>, report: &mut Report) -> Result<(), C
 }
 
 async fn ratio(servers: Servers<'_>, pipelined: u32, call: &[String]) -> Result<f64, CliError> {
-    let calls = if pipelined == 1 { CALLS } else { 4 * CALLS };
+    let calls = if pipelined == 1 { CALLS } else { 6 * CALLS };
     let rate = async |server| benchmark(server, pipelined, KEYS, calls, call).await;
     let mut ratios = [0.0; ROUNDS];
     for ratio in &mut ratios {
@@ -95,7 +99,7 @@ async fn memory(bed: &Bed, redis: &Redis, servers: Servers<'_>, report: &mut Rep
             // Keys are drawn: five times as many calls make more than 99 % of them.
             benchmark(server, PIPELINED, keys, 5 * keys, &set()).await?;
         }
-        tokio::time::sleep(3 * CHECKPOINT).await;
+        until_idle(bed).await;
         if let Some((own, redis)) = counted(proc::resident_bytes).await {
             let figure = format!("{} keys of Redis clients: whole process / Redis", keys + KEYS);
             report.figure(&figure, own / redis, "", "≤ 1");
@@ -107,6 +111,18 @@ async fn memory(bed: &Bed, redis: &Redis, servers: Servers<'_>, report: &mut Rep
         report.figure(&figure, (second.0 - first.0) / (second.1 - first.1), "", "≤ 1");
     }
     Ok(())
+}
+
+/// Waits for the checkpoint and the compaction that follow many writes: both take memory while they run.
+async fn until_idle(bed: &Bed) {
+    tokio::time::sleep(2 * CHECKPOINT).await;
+    for _ in 0..IDLE_LOOKS_MAX {
+        let before_us = bed.counted(proc::cpu_us).await.unwrap_or_default();
+        tokio::time::sleep(CHECKPOINT).await;
+        if bed.counted(proc::cpu_us).await.unwrap_or_default().saturating_sub(before_us) < IDLE_CPU_US {
+            return;
+        }
+    }
 }
 
 fn set() -> [String; 5] {
