@@ -11,12 +11,14 @@ import django
 from browser import browse
 from django.conf import settings
 from django.contrib.auth import SESSION_KEY
+from django.core.management import call_command
 from django.http import HttpRequest, HttpResponse
 from django.test import Client
 from django.urls import path
 from documented import settings_for
 
 PORTS = os.environ["REDIS_PORTS"].split(",")
+STORE = os.environ["STORE"]
 meanwhile: list[Callable[[], str]] = []
 answers: list[str] = []
 
@@ -57,16 +59,21 @@ urlpatterns = [path(view.__name__, view) for view in (login, me, count, logout, 
 
 def main() -> None:
     """One browser, whose cookies go with it."""
+    backend = {"BACKEND": "django_redis.cache.RedisCache"} if STORE == "django-redis" else {}
+    engine = settings_for(PORTS[0])["SESSION_ENGINE"]
     settings.configure(
         SECRET_KEY="a secret",
         ALLOWED_HOSTS=["*"],
         ROOT_URLCONF=__name__,
-        CACHES={port: settings_for(port)["CACHES"]["default"] for port in PORTS}
+        CACHES={port: settings_for(port)["CACHES"]["default"] | backend for port in PORTS}
         | {"default": {"BACKEND": "django.core.cache.backends.dummy.DummyCache"}},
-        SESSION_ENGINE=settings_for(PORTS[0])["SESSION_ENGINE"],
+        SESSION_ENGINE="django.contrib.sessions.backends.cached_db" if STORE == "cached_db" else engine,
+        INSTALLED_APPS=["django.contrib.sessions"],
+        DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}},
         MIDDLEWARE=["django.contrib.sessions.middleware.SessionMiddleware"],
     )
     django.setup()
+    call_command("migrate", verbosity=0)
     browser = Client(raise_request_exception=False)
 
     def ask(page: str, turn: int) -> str:
@@ -81,6 +88,9 @@ def main() -> None:
         return answers.pop()
 
     browse(ask, play_late)
+    if STORE == "cached_db":
+        # Its database keeps a session that has ended in the cache.
+        return
     ask("login", 0)
     logout_everywhere = ["principal", "logout", "ada", "--namespace", "redis", "--wait", "all"]
     sojourn = [os.environ["SOJOURN"], "--data", os.environ["CLUSTER"]]

@@ -1,16 +1,26 @@
 // An Express application at a node of each region, and a browser that goes from one to the next.
 const express = require("express");
 const session = require("express-session");
-const { RedisStore } = require("connect-redis");
-const { createClient } = require("redis");
 
 let answerLate;
 
-async function application(port) {
+async function connect(port) {
+  if (process.env.STORE === "ioredis") {
+    const { Redis } = require("ioredis");
+    return new Redis(`redis://127.0.0.1:${port}`);
+  }
   const settings = process.env.SETTINGS.replace("PORT", port);
-  const client = new Function("createClient", `${settings}; return client;`)(createClient);
+  const client = new Function("createClient", `${settings}; return client;`)(require("redis").createClient);
   await client.connect();
+  return client;
+}
+
+async function application(port) {
+  const client = await connect(port);
   const app = express();
+  // Version 11 cannot be required, and version 7 has a default export alone.
+  const library = await import("connect-redis");
+  const RedisStore = library.RedisStore ?? library.default;
   const store = new RedisStore({ client });
   app.use(session({ store, secret: "a secret", resave: false, saveUninitialized: false, cookie: { maxAge: 600_000 } }));
   app.get("/login", (request, response) =>
@@ -61,7 +71,7 @@ async function main() {
   for (const { client, server } of applications) {
     server.close();
     server.closeAllConnections();
-    await client.close();
+    await client.quit();
   }
 }
 

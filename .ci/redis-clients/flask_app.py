@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable
 
+import cachelib
 import flask
 import flask_session
 import redis
@@ -20,6 +21,8 @@ def application(port: str) -> flask.Flask:
     app = flask.Flask("shop")
     app.config.update(SECRET_KEY="a secret", SESSION_TYPE="redis")
     settings_for(port, app=app, redis=redis)
+    if os.environ["STORE"] == "cachelib":
+        app.config.update(SESSION_TYPE="cachelib", SESSION_CACHELIB=cachelib.RedisCache(app.config["SESSION_REDIS"]))
     flask_session.Session(app)
 
     @app.get("/login")

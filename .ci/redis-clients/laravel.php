@@ -82,7 +82,7 @@ foreach (['login', 'me', 'count', 'count', 'me', 'logout', 'me', 'login'] as $tu
     $told[] = "$page=" . answer($ports[$turn % count($ports)], $page, $cookie);
 }
 $other = $cookie;
-$late = fn (): string => answer($ports[1], 'logout', $other);
+$late = fn (): string => answer($ports[1 % count($ports)], 'logout', $other);
 $told[] = 'late=' . answer($ports[0], 'late', $cookie, $late);
 $told[] = 'me=' . answer($ports[0], 'me', $cookie);
 echo implode(' ', $told), "\n";
