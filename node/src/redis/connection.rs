@@ -124,8 +124,8 @@ impl Connection {
             match reader.fill(limits) {
                 Ok(true) => match self.execute_burst(&mut reader, &mut output) {
                     Next::Burst => {}
-                    // Other connections whose commands have arrived are answered first, and all replies leave together. A
-                    // client with several connections is then woken once, which takes a tenth of the time of a pipeline.
+                    // Other connections whose commands have arrived are answered first, and all replies leave together. To
+                    // wake a client for each of its connections would take a tenth of the time of a pipeline.
                     Next::Yield => tokio::task::yield_now().await,
                     Next::Execute => self.execute(&reader.take(), &mut output).await,
                     Next::Finish => self.finish(&reader.take(), &mut output).await,
@@ -136,9 +136,6 @@ impl Connection {
                     }
                     let receive = poll_fn(|cx| reader.receive(|input| pin!(stream.read_buf(input)).poll(cx)));
                     let received = tokio::select! {
-                        // A client that never pauses holds nothing up: its task has to yield after a while, and then looks at
-                        // the rest.
-                        biased;
                         received = receive => received,
                         message = next_message(&mut self.subscriber) => match message {
                             Some(message) => {
