@@ -17,9 +17,6 @@ use crate::replication::Consistency;
 use crate::session::{AttributeRefs, SessionView};
 use crate::telemetry::Method;
 
-/// How many calls [`Burst::prefetch`] best takes at once.
-pub(crate) const GROUP_CALLS: usize = crate::engine::PREFETCH_CALLS;
-
 /// See the module. The calls are of one namespace, at the levels of its policy. They are counted when this is dropped.
 pub(crate) struct Burst<'c> {
     coordinator: &'c Coordinator,

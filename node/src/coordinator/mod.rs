@@ -35,7 +35,8 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use burst::{Burst, GROUP_CALLS};
+pub(crate) use crate::engine::PREFETCH_CALLS;
+pub(crate) use burst::Burst;
 pub use causal_token::CausalToken;
 pub use change::{CreateSession, SessionChanges, TouchSession, UpdateSession};
 pub use checks::{check_namespace, check_principal, check_reason};

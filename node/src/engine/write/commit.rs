@@ -1,40 +1,21 @@
 //! Commits a command: memory and log change together, under the partition's lock.
 
-use bytes::Bytes;
 use crdts::CvRDT;
 
 use super::{Committed, ExecuteOptions};
-use crate::engine::command::{Changes, Command, Reply, Update};
+use crate::engine::command::{Command, Reply};
 use crate::engine::error::EngineError;
-use crate::engine::log::{EntryView, LogEntry};
-use crate::engine::partition::deltas::Changed;
 use crate::engine::partition::idempotency::{Outcome, Window};
 use crate::engine::partition::{Loaded, Lookup, PartitionState};
 use crate::engine::shared::Shared;
-use crate::engine::step::{Overwrite, StepContext, StepError, overwrite, overwritten};
-use crate::engine::validate::limits::check_encoded;
-use crate::session::hlc::from_wall_ms;
-use crate::session::{AttributeRef, AttributeRefs, Dot, Key, SessionView, Stamp, Unread};
+use crate::engine::step::StepError;
+use crate::session::Key;
 
 pub(super) enum Attempt {
     /// With the log block that holds the write; none if nothing was logged.
     Done(Committed, Option<u64>),
     /// The record must be read from the store first.
     Cold { evictions: u64 },
-}
-
-/// A write that has its dot and its timestamp.
-struct Write<'w> {
-    key: Key,
-    options: &'w ExecuteOptions,
-    ctx: StepContext<'w>,
-}
-
-impl Write<'_> {
-    fn entry(&self, fragment: Bytes) -> LogEntry {
-        let (Dot { origin, seq }, ExecuteOptions { ack, trace, .. }) = (self.ctx.dot, self.options);
-        LogEntry { origin, seq, key: self.key, ack: *ack, fragment, trace: trace.clone() }
-    }
 }
 
 impl Shared {
@@ -67,135 +48,6 @@ impl Shared {
             partition.window.remember(call, outcome.clone(), now_ms);
         }
         Ok(self.done(partition, &key, outcome))
-    }
-
-    /// Runs a command on a record that is in memory, or of which it is known that there is none.
-    fn apply_command(
-        &self,
-        partition: &mut PartitionState,
-        key: Key,
-        command: &Command,
-        options: &ExecuteOptions,
-        now_ms: u64,
-    ) -> Result<Outcome, EngineError> {
-        let write = self.begin_write(self.next_dot(partition), key, options, now_ms);
-        if let (Some(record), Command::Update(update)) = (partition.cached(&key), command)
-            && let (Some(attributes), Ok(view)) =
-                (overwritten(update), SessionView::open(record, &self.decode))
-            && let Some(overwrite) = overwrite(view, &attributes, update, &write.ctx)
-        {
-            return self.apply_overwrite(partition, &write, overwrite, &attributes, || command.clone());
-        }
-        self.apply_step(partition, &write, command)
-    }
-
-    /// Runs an update on a record in memory, with the attributes that `find` gives in the place of its changes. None:
-    /// nothing has changed.
-    pub(super) fn apply_found<'a>(
-        &self,
-        partition: &mut PartitionState,
-        key: Key,
-        update: &Update,
-        options: &ExecuteOptions,
-        find: impl FnOnce(&mut SessionView<'_>) -> Option<AttributeRefs<'a>>,
-    ) -> Option<Outcome> {
-        let dot = self.next_dot(partition);
-        // A released partition has no record in memory.
-        let view = SessionView::open(partition.cached(&key)?, &self.decode).ok()?;
-        let attributes = find(&mut view.clone())?;
-        let write = self.begin_write(dot, key, options, self.trusted_wall_ms().ok()?);
-        let command = || {
-            let set_attributes = attributes.iter().map(AttributeRef::copied).collect();
-            Command::Update(Update {
-                changes: Changes { set_attributes, ..Changes::default() },
-                ..update.clone()
-            })
-        };
-        let outcome = match overwrite(view, &attributes, update, &write.ctx) {
-            Some(overwrite) => self.apply_overwrite(partition, &write, overwrite, &attributes, command),
-            None => self.apply_step(partition, &write, &command()),
-        };
-        outcome.ok()
-    }
-
-    fn next_dot(&self, partition: &PartitionState) -> Dot {
-        let origin = self.origin();
-        Dot { origin, seq: partition.last_given(&origin) + 1 }
-    }
-
-    fn begin_write<'w>(&'w self, dot: Dot, key: Key, options: &'w ExecuteOptions, now_ms: u64) -> Write<'w> {
-        let configured = self.config.limits_of(key.partition(self.config.partition_count));
-        let limits = options.limits.as_deref().unwrap_or(configured);
-        let (stamp, unread) = (Stamp { hlc: self.stamp(now_ms), origin: dot.origin }, Unread::default());
-        Write { key, options, ctx: StepContext { dot, stamp, now_ms, shown: options.shown, limits, unread } }
-    }
-
-    /// `command` gives the same change for the whole session, to compare the patch with.
-    fn apply_overwrite(
-        &self,
-        partition: &mut PartitionState,
-        write: &Write<'_>,
-        overwrite: Overwrite,
-        attributes: &[AttributeRef<'_>],
-        command: impl FnOnce() -> Command,
-    ) -> Result<Outcome, EngineError> {
-        let Write { key, ctx, .. } = write;
-        let expected =
-            self.config.verify_excerpts.then(|| self.encoded_change(partition.cached(key)?, &command(), ctx));
-        let Overwrite::Patch(patch) = overwrite else {
-            assert!(expected.flatten().is_none(), "an update without a patch changes the whole session");
-            return Ok(Outcome { reply: Reply::Updated, dot: None, block: None });
-        };
-        let block = self.log_write(partition, write, patch.fragment())?;
-        partition.patch(*key, &patch, attributes.iter().map(|attribute| attribute.name));
-        let fragment = || Bytes::copy_from_slice(patch.fragment());
-        let mut made = || Some((partition.cached(key)?.clone(), fragment()));
-        assert!(expected.is_none_or(|it| it == made()), "a patch is not the change of the whole session");
-        self.commits.push(|| write.entry(fragment()));
-        Ok(Outcome { reply: Reply::Updated, dot: Some(ctx.dot), block: Some(block) })
-    }
-
-    fn apply_step(
-        &self,
-        partition: &mut PartitionState,
-        write: &Write<'_>,
-        command: &Command,
-    ) -> Result<Outcome, EngineError> {
-        let &Write { key, ref ctx, .. } = write;
-        let held = partition.cached(&key).cloned();
-        let (step, state) = self.change(held.as_ref(), command, ctx)?;
-        let Some(fragment) = step.fragment else {
-            return Ok(Outcome { reply: step.reply, dot: None, block: None });
-        };
-        check_encoded(state.len(), ctx.limits)?;
-        let changed = Changed::by(&fragment, held.as_ref(), self.config.base_bytes_min);
-        let fragment = if fragment == step.state { state.clone() } else { fragment.encode() };
-        let block = self.log_write(partition, write, &fragment)?;
-        partition.replace(key, held.as_ref(), Some(state), !step.state.complete, changed);
-        if let Some(held) = held.filter(|_| step.state.has_ended()) {
-            self.ended_cache.remember(key, held, None);
-        }
-        self.commits.push(|| write.entry(fragment));
-        Ok(Outcome { reply: step.reply, dot: Some(ctx.dot), block: Some(block) })
-    }
-
-    /// Appends a write to the log, and says in which block it is. The last call of a commit that can fail, and it fails
-    /// before it appends: memory and log change together.
-    fn log_write(
-        &self,
-        partition: &mut PartitionState,
-        write: &Write<'_>,
-        fragment: &[u8],
-    ) -> Result<u64, EngineError> {
-        let &Write { key, options, ctx: StepContext { dot, stamp, now_ms, .. } } = write;
-        let entry = EntryView { origin: dot.origin, seq: dot.seq, key, ack: options.ack, fragment };
-        let hlc_max =
-            self.ahead_max_ms().map_or(u64::MAX, |ahead_ms| from_wall_ms(now_ms.saturating_add(ahead_ms)));
-        let block = self.log.append(entry, stamp.hlc, hlc_max)?;
-        partition.vectors.add(dot);
-        partition.index.add(dot, block);
-        partition.logged(block);
-        Ok(block)
     }
 
     fn done(&self, partition: &mut PartitionState, key: &Key, outcome: Outcome) -> Attempt {

@@ -2,6 +2,7 @@
 //! durable as the caller asked for.
 
 mod admission;
+mod apply;
 mod change;
 mod check;
 mod commit;

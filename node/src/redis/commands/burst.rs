@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 
 use super::arguments::{MILLISECONDS, Options, SECONDS, TimeForm, name_of, timeout};
 use super::{Command, role_of};
-use crate::coordinator::GROUP_CALLS;
+use crate::coordinator::PREFETCH_CALLS;
 use crate::redis::connection::{Connection, SEND_BYTES};
 use crate::redis::keyspace::{Condition, KeyBurst, LocatedKey, Ttl};
 use crate::redis::protocol::{Reader, Reply, Version};
@@ -33,15 +33,13 @@ impl Connection {
         let is_plain = self.is_admitted() && self.queue.is_none() && self.subscriber.is_none();
         let is_known = reader.commands().next().and_then(known).is_some();
         let burst = if is_plain && is_known { self.keyspace.burst(self.database) } else { None };
-        let Some(mut burst) = burst else {
-            return Next::Execute;
-        };
+        let Some(mut burst) = burst else { return Next::Execute };
         out.reserve(reader.commands().map(reply_bytes).sum());
         let (answered, next) = self.answer_all(&mut burst, reader, out);
         drop(burst);
         reader.skip(answered);
         let earlier = if matches!(next, Next::Finish) { 0 } else { self.answered_in_bursts };
-        self.answered_in_bursts = GROUP_CALLS.min(earlier + answered);
+        self.answered_in_bursts = PREFETCH_CALLS.min(earlier + answered);
         next
     }
 
@@ -49,12 +47,12 @@ impl Connection {
     /// so a group is no longer than the run of commands that needed no wait.
     fn answer_all(&self, burst: &mut KeyBurst<'_>, reader: &Reader, out: &mut Vec<u8>) -> (usize, Next) {
         let (mut commands, mut answered) = (reader.commands().map_while(known).fuse(), 0);
-        let mut group = SmallVec::<[_; GROUP_CALLS]>::new();
+        let mut group = SmallVec::<[_; PREFETCH_CALLS]>::new();
         loop {
-            let next = commands.by_ref().take((self.answered_in_bursts + answered).clamp(1, GROUP_CALLS));
+            let next = commands.by_ref().take((self.answered_in_bursts + answered).clamp(1, PREFETCH_CALLS));
             group.extend(next.map(|(name, key, rest)| (name, burst.locate(key), rest)));
             if group.is_empty() {
-                return (answered, if answered < GROUP_CALLS { Next::Burst } else { Next::Yield });
+                return (answered, if answered < PREFETCH_CALLS { Next::Burst } else { Next::Yield });
             }
             burst.prefetch(group.iter().map(|(name, key, _)| (*key, *name != "GET")));
             for (name, key, rest) in group.drain(..) {

@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::content::Content;
 use super::document::may_be_json;
 use super::rules::Rule;
-use crate::coordinator::GROUP_CALLS;
+use crate::coordinator::PREFETCH_CALLS;
 
 /// No request is longer under way.
 const AGE_MAX_S: u32 = 60;
@@ -135,7 +135,7 @@ impl Recent {
     /// Has the CPU load the reads of some keys. All locks first, so that the waits for memory overlap.
     pub(super) fn prefetch(&self, digests: impl Iterator<Item = Digest>) {
         let lock = |digest| Some((self.shard(digest).try_lock()?, digest));
-        for (shard, digest) in &digests.filter_map(lock).collect::<SmallVec<[_; GROUP_CALLS]>>() {
+        for (shard, digest) in &digests.filter_map(lock).collect::<SmallVec<[_; PREFETCH_CALLS]>>() {
             if let Some(reads) = shard.younger.keys.iter_hash(bucket(*digest)).next() {
                 // They may lie in two cache lines.
                 (0..2).for_each(|at| prefetch_index::prefetch_index(std::slice::from_ref(reads), at));
