@@ -61,7 +61,8 @@ async fn a_pipeline_keeps_its_order_over_groups_waits_and_full_buffers() {
                 expected.push(held.get(&key).map_or("nil", String::as_str).to_owned());
             }
         }
-        assert!(redis.ask_together(&lines).await == expected, "{commands} commands");
+        let replies = tokio::time::timeout(Duration::from_secs(60), redis.ask_together(&lines)).await;
+        assert!(replies.expect("a reply is missing") == expected, "{commands} commands");
     }
 }
 
