@@ -60,7 +60,7 @@ impl CommitRing {
 
     /// `entry` is called only if somebody follows the commits.
     pub(in crate::engine) fn push(&self, entry: impl FnOnce() -> LogEntry) {
-        // A write that a new reader misses here was not committed after that reader had begun.
+        // Safe without the lock: a feed gives only the writes that are committed after it was made.
         if !self.has_readers.load(Ordering::Acquire) {
             return;
         }

@@ -27,7 +27,7 @@ impl Engine {
             let cell = shared.cell(key.partition(shared.config.partition_count))?;
             Some((cell.state.try_lock()?, key, is_written))
         };
-        // All locks first: the CPU does not look ahead past an atomic operation.
+        // All locks first, so that no atomic operation stands between the loads that are to overlap.
         let mut locked: SmallVec<[_; PREFETCH_CALLS]> = calls.filter_map(lock).collect();
         for (partition, key, _) in &locked {
             partition.prefetch_slot(key);
