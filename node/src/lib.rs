@@ -44,6 +44,7 @@ pub mod redis;
 pub mod replication;
 pub mod run;
 pub mod security;
+pub mod service;
 pub mod session;
 pub mod status;
 pub mod store;

@@ -144,9 +144,7 @@ impl Caller {
     /// It may not, or not now.
     pub fn admit(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
         let Some((client, grants)) = self.judged() else { return Ok(()) };
-        if !grants.allows(client, role, Some(namespace)) {
-            return Err(self.access.refused(client, method, role, Some(namespace)));
-        }
+        self.check_grant(client, &grants, method, role, namespace)?;
         let (Some(pace), Some(most)) = (&self.pace, grants.calls_per_second_max(client)) else {
             return Ok(());
         };
@@ -154,6 +152,26 @@ impl Caller {
             let message = format!("{client} makes more than {most} calls a second at this node");
             Failure::new(Reason::TooManyCalls, message).with("limit", most).retry_after(wait)
         })
+    }
+
+    /// Checks a grant without counting a request against the rate limit.
+    pub(crate) fn require(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
+        let Some((client, grants)) = self.judged() else { return Ok(()) };
+        self.check_grant(client, &grants, method, role, namespace)
+    }
+
+    fn check_grant(
+        &self,
+        client: &str,
+        grants: &Grants,
+        method: &str,
+        role: Role,
+        namespace: &str,
+    ) -> Result<(), Failure> {
+        if grants.allows(client, role, Some(namespace)) {
+            return Ok(());
+        }
+        Err(self.access.refused(client, method, role, Some(namespace)))
     }
 
     /// A place for a call that has to wait, if the client has a limit of those.

@@ -9,13 +9,13 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use tracing::Span;
 
-use super::sealed_ids::IdSeal;
 use super::status::{Failure, Reason};
 use super::target::IdSecrets;
 use crate::access::Access;
 use crate::coordinator::{Coordinator, Deadline, Place};
 use crate::engine::Durability;
 use crate::replication::Replication;
+use crate::service::IdSeal;
 use crate::telemetry::{Method, Traces, traces};
 
 /// How a call came here.

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::env::{Rng, SharedRng};
-use crate::session::secret::{SECRET_BYTES, secret_of_retry};
+use crate::session::secret::{SECRET_BYTES, SEPARATOR, secret_of_retry};
 use crate::status::{Failure, Reason};
 
 /// Bytes of randomness in a minted id: 256 bits, 43 characters.
@@ -18,10 +18,6 @@ const ADOPTED_ID_BYTES_MIN: usize = 22;
 
 /// Shortest idempotency key of a rotation, in bytes: whoever knows it and the old id is told the new one.
 const KEY_BYTES_MIN: usize = 16;
-
-/// Between the first id of a session and the secret of a rotation. No first id has it: it
-/// is not in base64url, and adopted ids must not contain it.
-pub(super) const SEPARATOR: char = '~';
 
 /// An id that a caller shows: `<first id>`, or `<first id>~<secret in base64url>`.
 #[derive(Clone, Copy)]

@@ -23,7 +23,6 @@ mod keep_alive;
 mod metrics;
 mod node_changes;
 mod pipeline;
-mod sealed_ids;
 mod serve;
 mod services;
 mod session_service;

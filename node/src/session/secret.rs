@@ -10,6 +10,10 @@ use subtle::ConstantTimeEq;
 /// Bytes of a secret.
 pub const SECRET_BYTES: usize = 16;
 
+/// Separates the first ID of a session from the secret of a rotation. No first ID contains it: it is not in base64url,
+/// and adopted IDs must not contain it.
+pub(crate) const SEPARATOR: char = '~';
+
 /// Stands for a secret in the record: a keyed hash, so that nothing on a disk or on a
 /// wire between nodes can be used as an id.
 #[derive(Clone, Copy, Default, Eq, PartialOrd, Ord, Hash)]

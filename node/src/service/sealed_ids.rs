@@ -7,8 +7,8 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
-use super::ids::SEPARATOR;
 use crate::env::{Rng, SharedRng};
+use crate::session::secret::SEPARATOR;
 
 const CONTEXT: &str = "sojourn 2026-12 session ids between nodes v1";
 
@@ -16,33 +16,33 @@ const SALT_BYTES: usize = 24;
 
 /// Seals ids for nodes that have the same cluster key. A sealed id begins with [`SEPARATOR`], and no plain one does.
 #[derive(Clone)]
-pub(super) struct IdSeal {
+pub(crate) struct IdSeal {
     secret: [u8; 32],
     rng: SharedRng,
 }
 
 impl IdSeal {
-    pub(super) fn new(key_secret: &[u8; 32], rng: SharedRng) -> Self {
+    pub(crate) fn new(key_secret: &[u8; 32], rng: SharedRng) -> Self {
         Self { secret: blake3::derive_key(CONTEXT, key_secret), rng }
     }
 
     /// Seals the ids of a call.
-    pub(super) fn seal_call(&self, call: &mut Call) {
+    pub(crate) fn seal_call(&self, call: &mut Call) {
         ids_of_call(call).for_each(|id| self.seal(id));
     }
 
     /// Opens the ids of a call. One that another key has sealed stays, and is refused like any other wrong id.
-    pub(super) fn open_call(&self, call: &mut Call) {
+    pub(crate) fn open_call(&self, call: &mut Call) {
         ids_of_call(call).for_each(|id| self.open(id));
     }
 
     /// Seals the id that an answer gives out.
-    pub(super) fn seal_reply(&self, reply: &mut Reply) {
+    pub(crate) fn seal_reply(&self, reply: &mut Reply) {
         id_of_reply(reply).into_iter().for_each(|id| self.seal(id));
     }
 
     /// Opens it.
-    pub(super) fn open_reply(&self, reply: &mut Reply) {
+    pub(crate) fn open_reply(&self, reply: &mut Reply) {
         id_of_reply(reply).into_iter().for_each(|id| self.open(id));
     }
 

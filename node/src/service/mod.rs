@@ -1,0 +1,7 @@
+//! The request service: the one path from a front end to the sessions of the cluster.
+
+mod guard;
+mod sealed_ids;
+
+pub use guard::Permit;
+pub(crate) use sealed_ids::IdSeal;
