@@ -283,7 +283,7 @@ impl RedisDoor {
 
     fn serve(self, node: &Node, config: &Config, env: &Environment, tls: &NodeTls) {
         let parts = RedisParts {
-            calls: node.api.calls(),
+            keys: node.api.keys(),
             env: env.clone(),
             tls: tls.clone(),
             config: &config.redis,
@@ -354,6 +354,7 @@ impl Node {
             &endings.stopping,
             env,
         );
+        follow_serving(&readiness, engine.clone(), replication.clone(), &endings.stopping, env);
         let id_keys = config.keys.id_keys()?;
         let api = Api::new(ApiParts {
             engine: engine.clone(),
@@ -418,6 +419,7 @@ impl Node {
             () = shutdown => Ok(()),
         };
         self.readiness.set(false);
+        self.replication.set_serving(false);
         self.endings.stopping.cancel();
         tokio::select! {
             // Who connects meanwhile is told to go elsewhere.
@@ -497,4 +499,29 @@ fn follow_readiness(
         readiness.set(false);
     };
     env.spawn.spawn("run.readiness", Box::pin(follow));
+}
+
+/// A node owns partitions only while it is ready and its disk takes writes.
+fn follow_serving(
+    readiness: &Readiness,
+    engine: Arc<Engine>,
+    replication: Arc<Replication>,
+    stopping: &CancellationToken,
+    env: &Environment,
+) {
+    let mut is_ready = readiness.watch();
+    let stopping = stopping.clone();
+    let follow = async move {
+        while !stopping.is_cancelled() {
+            let is_healthy = engine.health().is_ok();
+            replication.set_serving(*is_ready.borrow_and_update() && is_healthy);
+            tokio::select! {
+                () = stopping.cancelled() => {}
+                () = engine.failed(), if is_healthy => {}
+                changed = is_ready.changed() => if changed.is_err() { break },
+            }
+        }
+        replication.set_serving(false);
+    };
+    env.spawn.spawn("run.serving", Box::pin(follow));
 }

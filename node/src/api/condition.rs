@@ -51,9 +51,16 @@ pub(super) fn warnings(handler: &Handler, membership: &Membership, tls: &NodeTls
     let days_left = tls.days_left();
     let expires = (days_left < WARNING_DAYS)
         .then(|| format!("its certificate expires in {days_left} days: put a new one in its place"));
+    let unprotected = |(prefix, created): (String, u64)| {
+        format!(
+            "{created} Redis keys that start with {prefix:?} look like sessions but have no logout rule, so a stale \
+             write can undo a logout: set after_delete in a [[redis.prefix]]"
+        )
+    };
     alone
         .into_iter()
         .chain(expires)
+        .chain(handler.coordinator.counters.redis().unprotected_families().into_iter().map(unprotected))
         .chain(membership.other_keys(handler.coordinator.router.own()).map(key))
         .collect()
 }

@@ -5,7 +5,7 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 
 use super::handler::{Handler, Hop};
-use super::status::{Failure, Reason};
+use super::status::Failure;
 use super::{convert, ids};
 use crate::coordinator::{CreateSession, Deadline, Place, Target, check_namespace};
 
@@ -31,10 +31,7 @@ impl Handler {
             ids::check_adopted_id(adopted, self.takes_adopted_id(&request.namespace, hop).await?)?;
             let target = self.held_target(&request.namespace, adopted).await?;
             match coordinator.router.place(target.partition) {
-                Place::Here => match self.created_by_first(&request, target, deadline, hop).await? {
-                    Some(reply) => return Ok(reply),
-                    None => Some((adopted.clone(), target)),
-                },
+                Place::Here => Some((adopted.clone(), target)),
                 Place::There(replicas) => {
                     return self.forward(Call::Create(request), replicas, deadline, hop).await;
                 }
@@ -45,26 +42,6 @@ impl Handler {
                 self.create_here(request, id, is_new_id, target, deadline).await.map(Reply::Create)
             }
             None => self.forward(Call::Create(request), coordinator.router.others(), deadline, hop).await,
-        }
-    }
-
-    /// Has that replica create a session exclusively which all nodes of the region ask first. None if that is this node, or
-    /// no other can be reached.
-    async fn created_by_first(
-        &self,
-        request: &pb::CreateRequest,
-        target: Target,
-        deadline: Deadline,
-        hop: Hop,
-    ) -> Result<Option<Reply>, Failure> {
-        let before = self.coordinator.router.before_own(target.partition);
-        if hop != Hop::Exclusive || before.is_empty() {
-            return Ok(None);
-        }
-        match self.forward(Call::Create(request.clone()), before, deadline, hop).await {
-            Ok(Reply::Error(error)) if error.reason == Reason::NoReplica.as_str() => Ok(None),
-            Err(failure) if failure.reason() == Reason::NoReplica => Ok(None),
-            answer => answer.map(Some),
         }
     }
 

@@ -23,10 +23,6 @@ use crate::telemetry::{Method, Traces, traces};
 pub(super) enum Hop {
     /// From a client: may be forwarded.
     First,
-    /// From a front end of another protocol in this process: as from a client, but it names sessions itself.
-    FrontEnd,
-    /// The same. If several nodes of a region create the session at the same time, one does, and the others are refused.
-    Exclusive,
     /// From another node: never forwarded again.
     Forwarded,
 }
@@ -34,6 +30,7 @@ pub(super) enum Hop {
 /// What the handler works with.
 pub(super) struct Handler {
     pub(super) coordinator: Arc<Coordinator>,
+    pub(super) keys: Arc<crate::service::keys::Keys>,
     pub(super) replication: Arc<Replication>,
     pub(super) message_bytes_max: usize,
     pub(super) traces: Traces,

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::env::{Rng, SharedRng};
-use crate::session::secret::{SECRET_BYTES, SEPARATOR, secret_of_retry};
+use crate::session::secret::{SECRET_BYTES, SEPARATOR, has_id_characters, secret_of_retry};
 use crate::status::{Failure, Reason};
 
 /// Bytes of randomness in a minted id: 256 bits, 43 characters.
@@ -81,12 +81,6 @@ pub(super) fn check_adopted_id(id: &str, allowed: bool) -> Result<(), Failure> {
         return Err(Failure::new(Reason::AdoptedIdRefused, message).with("field", "adopted_session_id"));
     }
     check_characters("adopted_session_id", id, ADOPTED_ID_BYTES_MIN)
-}
-
-/// Whether all characters are visible ASCII, and none is the separator, which is the last of these.
-pub(crate) fn has_id_characters(id: &str) -> bool {
-    // Without an early end, many bytes are checked at a time.
-    id.bytes().fold(true, |valid, byte| valid & (b'!'..SEPARATOR as u8).contains(&byte))
 }
 
 fn check_characters(field: &str, id: &str, least: usize) -> Result<(), Failure> {

@@ -15,7 +15,6 @@ mod feed;
 mod figures;
 mod forward;
 mod forwarded;
-mod front_end;
 mod handler;
 mod health;
 mod ids;
@@ -35,11 +34,8 @@ mod token_service;
 
 pub use crate::replication::Broadcast;
 pub use ending::Endings;
-pub use front_end::Calls;
-pub(crate) use front_end::Listed;
 pub use metrics::Metrics;
 pub use services::{Api, ApiParts};
 pub use token_endpoints::{TokenEndpoints, Unanswered};
 
 pub use crate::status;
-pub(crate) use ids::has_id_characters;

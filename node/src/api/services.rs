@@ -20,7 +20,6 @@ use super::explain::Explanations;
 use super::export::Exports;
 use super::feed::Feeds;
 use super::forwarded::Forwarded;
-use super::front_end::Calls;
 use super::handler::Handler;
 use super::health;
 use super::metrics::Metrics;
@@ -38,6 +37,7 @@ use crate::membership::{Members, MembershipWatch};
 use crate::replication::{ForwardHandler, Lookups, Replication};
 use crate::security::{IdKeys, NodeTls};
 use crate::service::IdSeal;
+use crate::service::keys::{Keys, KeysParts};
 use crate::session::ReplicaId;
 use crate::store::Store;
 use crate::telemetry::{Counters, Logs, Readiness, Traces};
@@ -125,8 +125,17 @@ impl Api {
             closing: parts.endings.closing.clone(),
         });
         let id_seal = IdSeal::new(&parts.key_secret, coordinator.env.rng.clone());
+        let coordinator = Arc::new(coordinator);
+        let keys = Keys::new(KeysParts {
+            coordinator: coordinator.clone(),
+            replication: parts.replication.clone(),
+            access: parts.access.clone(),
+            key_secret: parts.key_secret,
+            id_secrets: parts.id_keys.session_secrets(),
+        });
         let handler = Arc::new(Handler {
-            coordinator: Arc::new(coordinator),
+            coordinator,
+            keys,
             replication: parts.replication,
             message_bytes_max: parts.config.transport.message_bytes_max,
             traces: Traces::new(&parts.config.telemetry),
@@ -169,10 +178,10 @@ impl Api {
         Metrics { handler, store, tls }
     }
 
-    /// For a front end of another protocol, by its name.
+    /// The request service for Redis keys.
     #[must_use]
-    pub fn calls(&self) -> Calls {
-        Calls { handler: self.handler.clone(), caller: self.handler.access.caller(None) }
+    pub fn keys(&self) -> Arc<Keys> {
+        self.handler.keys.clone()
     }
 
     /// Answers calls that other nodes pass on.

@@ -56,7 +56,7 @@ impl Coordinator {
         self.ready_wall_ms().map(drop)
     }
 
-    pub(super) fn ready_wall_ms(&self) -> Result<u64, Failure> {
+    pub(crate) fn ready_wall_ms(&self) -> Result<u64, Failure> {
         let now_ms = self.engine.trusted_wall_ms()?;
         if self.readiness.is_ready() {
             return Ok(now_ms);

@@ -5,7 +5,6 @@
 //! call's level asks for. It reaches them through [`Replicas`] alone, so the simulator runs it as shipped.
 
 mod admission;
-mod burst;
 mod causal_token;
 mod change;
 mod change_now;
@@ -13,6 +12,7 @@ mod checks;
 mod confirm;
 mod deadline;
 mod failures;
+mod keys;
 mod live_session;
 mod login_demand;
 mod lookup;
@@ -35,12 +35,11 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use crate::engine::PREFETCH_CALLS;
-pub(crate) use burst::Burst;
 pub use causal_token::CausalToken;
 pub use change::{CreateSession, SessionChanges, TouchSession, UpdateSession};
 pub use checks::{check_namespace, check_principal, check_reason};
 pub use deadline::Deadline;
+pub(crate) use keys::{KeyPolicy, KeyStatus};
 pub(crate) use live_session::LiveRecord;
 pub use live_session::LiveSession;
 pub use options::{ReadOptions, WriteOptions, consistency, durability};

@@ -82,24 +82,6 @@ impl Coordinator {
         Some(answer)
     }
 
-    /// Shows a live session that is in memory, to who needs no causal token. `None`: [`Self::read`] tells.
-    pub(crate) fn show_now<T>(
-        &self,
-        namespace: &str,
-        target: Target,
-        show: impl FnOnce(LiveRecord<'_>) -> Result<T, DecodeError>,
-    ) -> Option<T> {
-        let (in_force, now_ms) =
-            (self.records.policy_now(namespace)?.ok()?, self.engine.trusted_wall_ms().ok()?);
-        if ReadOptions::default().level(&in_force.policy) != Consistency::LocalOne {
-            return None;
-        }
-        let state = self.engine.state_now(target.key)??;
-        let shown = show(self.live_now(&state, target, &in_force.policy, now_ms)?.ok()?).ok()?;
-        self.counters.add_reads(1);
-        Some(shown)
-    }
-
     /// A read at any level.
     ///
     /// # Errors
@@ -146,7 +128,7 @@ impl Coordinator {
     }
 
     /// Merges into this replica what as many others hold as the level asks for.
-    async fn merge_from_others(
+    pub(super) async fn merge_from_others(
         &self,
         target: Target,
         level: Consistency,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::session::codec::excerpt::Parts;
-use crate::session::{AuthBlock, Dot, Name, SecretHash, Session, Value};
+use crate::session::{AuthBlock, Dot, Generation, Name, SecretHash, Session, Value};
 
 /// One change of one session.
 #[derive(Debug, Clone)]
@@ -32,6 +32,8 @@ pub enum Command {
     },
     /// Merges a live session as it was exported. Never brings one back that has ended.
     Merge(Box<Session>),
+    /// Writes a Redis key.
+    Key(KeyWrite),
 }
 
 impl Command {
@@ -48,19 +50,19 @@ impl Command {
     pub(super) fn parts(&self) -> Option<Parts<'_>> {
         match self {
             Self::Touch => Some(Parts::default()),
-            Self::Update(update) => update.parts(),
+            Self::Update(update) => update.changes.parts(&update.expected),
+            Self::Key(KeyWrite { action: KeyAction::Change, changes, .. }) => changes.parts(&[]),
             _ => None,
         }
     }
 }
 
-impl Update {
-    fn parts(&self) -> Option<Parts<'_>> {
-        let Changes { set_attributes, remove_attributes, add_counters, change_sets, set_auth } =
-            &self.changes;
+impl Changes {
+    fn parts<'c>(&'c self, expected: &'c [Expectation]) -> Option<Parts<'c>> {
+        let Changes { set_attributes, remove_attributes, add_counters, change_sets, set_auth } = self;
         let attributes = (set_attributes.iter().map(|(name, _)| name))
             .chain(remove_attributes)
-            .chain(self.expected.iter().map(|expected| &expected.name));
+            .chain(expected.iter().map(|expected| &expected.name));
         set_auth.is_none().then(|| Parts {
             attributes: ascending(attributes),
             counters: ascending(add_counters.iter().map(|(name, _)| name)),
@@ -74,6 +76,78 @@ fn ascending<'c>(names: impl Iterator<Item = &'c Name>) -> Vec<&'c str> {
     names.sort_unstable();
     names.dedup();
     names
+}
+
+/// One write of a Redis key.
+#[derive(Debug, Clone)]
+pub struct KeyWrite {
+    /// What happens to the record.
+    pub action: KeyAction,
+    /// The generation that the writer read.
+    pub generation: Generation,
+    /// When the writer read it, in milliseconds since the Unix epoch. TTLs count from here.
+    pub now_ms: u64,
+    /// The content to change, or the first content of a new generation.
+    pub changes: Changes,
+    /// What happens to the TTL.
+    pub ttl: TtlChange,
+}
+
+/// What a [`KeyWrite`] does to the record.
+#[derive(Debug, Clone)]
+pub enum KeyAction {
+    /// Changes the generation that the writer read.
+    Change,
+    /// Starts a generation.
+    Begin(KeyBirth),
+    /// Leaves a tombstone, even if the key is unknown here.
+    Delete {
+        /// The key's namespace.
+        namespace: Arc<str>,
+        /// False while the last release must be able to read the tombstone.
+        raises_epoch: bool,
+    },
+}
+
+/// What is settled when a generation starts.
+#[derive(Debug, Clone)]
+pub struct KeyBirth {
+    /// The key's namespace.
+    pub namespace: Arc<str>,
+    /// How the generation follows the one that the writer read.
+    pub succession: Succession,
+    /// The TTL in milliseconds, unless [`KeyWrite::ttl`] overrides it.
+    pub idle_timeout_ms: u64,
+    /// The longest that the generation may live, in milliseconds.
+    pub absolute_timeout_ms: u64,
+    /// See [`crate::session::Birth::tag`].
+    pub tag: u8,
+}
+
+/// How a new generation follows the previous one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Succession {
+    /// A record without a generation, which the last release can read.
+    SingleUse,
+    /// The key was absent.
+    Recreation,
+    /// The same content, without the markers of removed fields.
+    Compaction,
+    /// The key is deleted and written again in one step.
+    Delete,
+}
+
+/// What a [`KeyWrite`] does to the TTL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TtlChange {
+    /// Nothing.
+    Keep,
+    /// The key expires after so many milliseconds. A century exactly means no TTL.
+    Set(u64),
+    /// No TTL. This wins over a concurrent [`Self::Unpin`].
+    Pin,
+    /// Falls back to the TTL of the birth, so that an emptied hash or set is eventually collected.
+    Unpin,
 }
 
 /// A session to insert.

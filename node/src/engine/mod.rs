@@ -46,7 +46,10 @@ mod write;
 use std::sync::Arc;
 
 pub use clock::{ClockError, ClockState, ClockVerdict};
-pub use command::{Changes, Command, Create, Expectation, Reply, Rotate, SetChange, Update};
+pub use command::{
+    Changes, Command, Create, Expectation, KeyAction, KeyBirth, KeyWrite, Reply, Rotate, SetChange,
+    Succession, TtlChange, Update,
+};
 pub use config::EngineConfig;
 pub use digest::PartitionDigest;
 pub use error::{EngineError, NotYet, Truncated};
@@ -57,9 +60,11 @@ pub(crate) use read::PREFETCH_CALLS;
 pub use read::Record;
 pub use remote::{Applied, Covered, Gap, Refused};
 pub use stats::EngineStats;
+pub(crate) use step::DELETED;
 #[cfg(test)]
 pub(crate) use step::testing;
 pub use step::{Step, StepContext, StepError, step};
+pub(crate) use write::Logged;
 pub use write::{Committed, Durability, ExecuteOptions};
 
 use crate::session::{Key, Partition};

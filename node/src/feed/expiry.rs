@@ -44,7 +44,14 @@ mod tests {
 
     fn session(last_seen_ms: u64, idle_timeout_ms: u64, absolute_deadline_ms: u64) -> Session {
         let created = Stamp { hlc: 1 << 16, origin: Origin::default() };
-        let birth = Birth { namespace: "web".into(), created, absolute_deadline_ms, idle_timeout_ms };
+        let birth = Birth {
+            namespace: "web".into(),
+            created,
+            absolute_deadline_ms,
+            idle_timeout_ms,
+            generation: Default::default(),
+            tag: 0,
+        };
         let body = Body { last_seen_ms, ..Body::default() };
         Session { birth, complete: true, root: Root::Live(body) }
     }

@@ -1,15 +1,26 @@
-//! Sessions over the protocol of Redis, for the session libraries of web frameworks.
+//! The Redis front end, for the session libraries of web frameworks. It is a sibling of the gRPC front end, and reaches
+//! keys only through the request service.
 //!
-//! `protocol` reads commands and writes replies, `commands` says what each command does, and `keyspace` makes sessions
-//! of keys. Each key is a session as any other: the calls are those of a gRPC client. `script` runs scripts of Lua, and
-//! `channels` has messages for those who listen.
+//! | part | job |
+//! |---|---|
+//! | `server`, `connection` | accept clients, run their pipelines |
+//! | `protocol` | parses commands and writes replies |
+//! | `commands` | what each command does |
+//! | `client` | runs commands as transactions of the request service |
+//! | `keyspace`, `rules`, `discards` | keys as records, and the logout rules |
+//! | `script` | Lua |
+//! | `channels`, `events` | pub/sub and key events |
 
 mod channels;
+mod client;
 mod commands;
 mod connection;
+mod discards;
 mod error;
+mod events;
 mod keyspace;
 mod protocol;
+mod rules;
 mod script;
 mod server;
 

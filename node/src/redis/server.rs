@@ -10,14 +10,18 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::channels::Channels;
-use super::connection::{Connection, Shared};
-use super::keyspace::Keyspace;
+use super::client::{Client, DATABASES, Shared};
+use super::commands::COMMANDS;
+use super::connection::Connection;
+use super::discards::DiscardLog;
+use super::events::Events;
 use super::protocol::Limits;
+use super::rules::Rules;
 use super::script::Scripts;
-use crate::api::Calls;
 use crate::config::RedisConfig;
 use crate::env::{self, Environment, Listener};
 use crate::security::NodeTls;
+use crate::service::keys::Keys;
 
 /// How long to wait after a failed accept (for example: out of file descriptors).
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
@@ -29,8 +33,8 @@ const COMMAND: Limits = Limits { parts_max: 64 << 10, bytes_max: 8 << 20, comman
 
 /// What the server is built on.
 pub struct RedisParts<'a> {
-    /// Makes the calls.
-    pub calls: Calls,
+    /// The request service for keys.
+    pub keys: Arc<Keys>,
     /// The seams.
     pub env: Environment,
     /// The node's certificate.
@@ -56,12 +60,29 @@ impl RedisServer {
     /// Ties the parts together.
     #[must_use]
     pub fn new(parts: RedisParts<'_>) -> Self {
-        let RedisParts { calls, env, tls, config, password, users } = parts;
-        let channels = Arc::new(Channels::new(calls.clone()));
-        let keyspace = Keyspace::new(calls, env.clock.clone(), config, channels.clone());
-        let scripts = Scripts::default();
+        let RedisParts { keys, env, tls, config, password, users } = parts;
+        keys.counters().redis().register_commands(COMMANDS.iter().map(|command| command.name));
+        let channels = Arc::new(Channels::new(keys.replication().clone()));
+        let namespace = |database| match database {
+            0 => config.namespace.clone(),
+            _ => format!("{}.{database}", config.namespace),
+        };
+        let shared = Shared {
+            keys,
+            env: env.clone(),
+            rules: Rules::new(&config.prefixes),
+            families: parking_lot::Mutex::default(),
+            discards: DiscardLog::default(),
+            namespaces: (0..DATABASES).map(namespace).collect(),
+            events: Events::new(channels.clone()),
+            channels,
+            scripts: Scripts::default(),
+            password,
+            users,
+            limits: COMMAND,
+        };
         Self {
-            shared: Arc::new(Shared { keyspace, channels, scripts, password, users, limits: COMMAND }),
+            shared: Arc::new(shared),
             env,
             tls: config.tls.then_some(tls),
             room: Arc::new(Semaphore::new(config.connections_max)),
@@ -72,13 +93,16 @@ impl RedisServer {
     pub async fn serve(self, mut listener: Box<dyn Listener>, stopping: CancellationToken) {
         let (shared, until) = (self.shared.clone(), stopping.clone());
         let expiries = async move {
+            let internal = Client::new(shared.clone(), shared.keys.internal_caller());
             while until.run_until_cancelled(tokio::time::sleep(EXPIRY_LOOK)).await.is_some() {
                 shared.channels.look();
-                shared.keyspace.tell_expired().await;
+                let families = shared.families.lock().largest();
+                shared.keys.counters().redis().set_unprotected_families(families);
+                shared.events.emit_expired(&internal).await;
             }
         };
         let (shared, until, mut told) =
-            (self.shared.clone(), stopping.clone(), self.shared.keyspace.broadcasts());
+            (self.shared.clone(), stopping.clone(), self.shared.keys.replication().broadcasts());
         let hear = async move {
             loop {
                 match until.run_until_cancelled(told.recv()).await {

@@ -18,10 +18,13 @@ mod engine;
 mod fetch;
 mod forward;
 mod incoming_batch;
+mod key_requests;
+mod lane;
 mod lapse;
 mod lookup;
 mod quorum;
 mod reach;
+mod region;
 mod release;
 mod replica;
 mod transfer;
@@ -44,10 +47,13 @@ pub use fetch::{
 };
 pub use forward::{ForwardError, ForwardHandler};
 pub use incoming_batch::IncomingBatch;
+pub(crate) use key_requests::KeyHandler;
+pub(crate) use lane::MESSAGE_BYTES;
 pub use lapse::lapse_idle;
 pub use lookup::{Doubt, Lookups, Peers, Poll, Unknown, doubt};
 pub use quorum::needed;
 pub use reach::{unless_silent, wait_acks};
+pub(crate) use region::{Owner, RegionView};
 pub use release::compare_records;
 pub use replica::{
     AppliedBatch, Commits, FullState, KeysToAsk, NewEntries, Replica, ReplicaError, SyncReports,

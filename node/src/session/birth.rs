@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::Stamp;
+use super::{Generation, Stamp};
 
 /// Immutable; every fragment repeats it, so that any late copy carries its own end.
 ///
@@ -18,11 +18,24 @@ pub struct Birth {
     pub absolute_deadline_ms: u64,
     /// How long it may lie idle, in milliseconds, unless that is changed later.
     pub idle_timeout_ms: u64,
+    /// Which content of a reusable key this is.
+    pub generation: Generation,
+    /// Two bits that the creator of a generation may set; the Redis front end stores the logout rule here, for
+    /// statistics. Always 0 without a generation.
+    pub tag: u8,
 }
 
 impl Birth {
-    /// Joins two copies: the lesser of each part.
+    /// Joins two copies of one generation: the lesser of each part.
     pub fn merge(&mut self, other: Self) {
+        // Regions may create the same key concurrently. The later creation supplies the TTL, as it does the value.
+        if self.generation != Generation::NONE && self.created != other.created {
+            if other.created > self.created {
+                *self = other;
+            }
+            return;
+        }
+        self.tag = self.tag.min(other.tag);
         if other.namespace < self.namespace {
             self.namespace = other.namespace;
         }

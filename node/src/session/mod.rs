@@ -9,6 +9,7 @@ pub mod codec;
 pub mod counter;
 pub mod dot;
 pub mod epoch;
+pub mod generation;
 pub mod hlc;
 pub mod key;
 #[cfg(test)]
@@ -36,6 +37,7 @@ pub use codec::{DecodeError, DecodeLimits, Unread};
 pub use counter::Counter;
 pub use dot::{Dot, Origin, ReplicaId, VersionVector};
 pub use epoch::PrincipalEpoch;
+pub use generation::Generation;
 pub use hlc::Hlc;
 pub use key::{Key, Partition};
 pub use limits::SessionLimits;

@@ -2,16 +2,16 @@
 //!
 //! Most sessions have an absolute deadline within 100 days, and their records stay until then. An *open-ended* session
 //! lives for as long as it is used, as a key of Redis does. Its absolute deadline is a century away, so its record goes
-//! [`RETENTION_MS`] after its last use or its revocation. No idle time-out of such a session is longer, so by then any
-//! copy from before that moment has expired by itself.
+//! [`RETENTION_MS`] after its last use or its revocation, and not before it has expired. By then every replica has the
+//! tombstone, unless it was unreachable for all that time.
 
 use super::limits::DAY_MS;
-use super::{Root, Session, SessionLimits};
+use super::{Generation, Root, Session, SessionLimits};
 
-/// The absolute time-out that marks a session as open-ended.
+/// The absolute timeout that marks a session as open-ended, and the idle timeout that marks a key as having no TTL.
 pub(crate) const OPEN_ENDED_MS: u64 = 100 * 365 * DAY_MS;
 
-const RETENTION_MS: u64 = 90 * DAY_MS;
+pub(crate) const RETENTION_MS: u64 = 90 * DAY_MS;
 
 /// The time of the creation is a stamp, which may be ahead of the clock that the deadline was reckoned by.
 pub(crate) fn is_open_ended(created_ms: u64, absolute_deadline_ms: u64) -> bool {
@@ -29,9 +29,14 @@ impl Session {
     /// Until when its record is kept and its id is taken, in milliseconds since the Unix epoch.
     pub(crate) fn retained_until_ms(&self) -> u64 {
         let deadline_ms = self.birth.absolute_deadline_ms;
-        // A fragment does not tell the last use.
-        if !self.complete || !is_open_ended(self.birth.created.wall_ms(), deadline_ms) {
+        let created_ms = self.birth.created.wall_ms();
+        // Whatever its deadline, a generation stays until the horizon has passed its epoch.
+        if self.birth.generation == Generation::NONE && !is_open_ended(created_ms, deadline_ms) {
             return deadline_ms;
+        }
+        // A fragment does not contain the last use.
+        if !self.complete {
+            return deadline_ms.max(created_ms.saturating_add(RETENTION_MS));
         }
         match &self.root {
             Root::Revoked(revocation) => revocation.stamp.wall_ms().saturating_add(RETENTION_MS),

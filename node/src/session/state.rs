@@ -1,10 +1,13 @@
 //! A session as a CRDT: one type for full states and fragments, one merge for both.
 
+use std::cmp::Ordering;
+
 use bytes::Bytes;
 
 use super::birth::Birth;
 use super::body::Body;
 use super::codec::{DecodeError, DecodeLimits};
+use super::generation::Generation;
 use super::revocation::Revocation;
 use super::stamp::Stamp;
 
@@ -62,7 +65,11 @@ impl Session {
     /// This session's end; also the fragment to send.
     #[must_use]
     pub fn revoked(&self, revocation: Revocation) -> Self {
-        Self { birth: self.birth.clone(), complete: true, root: Root::Revoked(revocation) }
+        let mut birth = self.birth.clone();
+        if birth.generation != Generation::NONE {
+            birth.generation = birth.generation.deleted(revocation.stamp.hlc);
+        }
+        Self { birth, complete: true, root: Root::Revoked(revocation) }
     }
 
     /// This session after it was ended for lying idle since `last_seen_ms`; also the fragment to send.
@@ -116,8 +123,13 @@ impl Session {
         Ok(merged)
     }
 
-    /// Joins a state or fragment of the same session.
+    /// Joins a state or fragment of the same session. A higher generation wins whole.
     pub fn merge(&mut self, other: Self) {
+        match other.birth.generation.cmp(&self.birth.generation) {
+            Ordering::Less => return,
+            Ordering::Greater => return *self = other,
+            Ordering::Equal => {}
+        }
         self.birth.merge(other.birth);
         self.complete |= other.complete;
         match (&mut self.root, other.root) {

@@ -66,8 +66,4 @@ impl<'a> AttributeRef<'a> {
     pub(crate) fn of((name, value): &'a (Name, Value)) -> Self {
         Self { name, kind: value.kind, bytes: &value.bytes }
     }
-
-    pub(crate) fn copied(&self) -> (Name, Value) {
-        (self.name.into(), Value { kind: self.kind, bytes: Bytes::copy_from_slice(self.bytes) })
-    }
 }

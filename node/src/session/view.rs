@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::ops::Range;
-use std::sync::{Arc, LazyLock};
+use std::sync::LazyLock;
 
 use bytes::Bytes;
 
@@ -10,8 +10,8 @@ use super::codec::{self, DecodeError, DecodeLimits, Decoder, Head, Names, Reader
 use super::presence::Members;
 use super::state::{Judged, expires_at_ms};
 use super::{
-    AuthBlock, AuthView, Birth, Body, IdVerdict, Liveness, Register, Replays, Revocation, Root, Rotation,
-    SecretHash, Session, Stamp, Value, ValueView, counter,
+    AuthBlock, AuthView, Body, Generation, IdVerdict, Liveness, Register, Replays, Revocation, Root,
+    Rotation, SecretHash, Session, Stamp, Value, ValueView, counter,
 };
 
 /// The head of an encoded session: enough to tell whether it may be served.
@@ -131,6 +131,17 @@ impl<'a> SessionView<'a> {
         self.head.created
     }
 
+    /// Which content of a reusable key this is.
+    #[must_use]
+    pub fn generation(&self) -> Generation {
+        self.head.generation
+    }
+
+    /// See [`super::Birth::tag`].
+    pub(crate) fn tag(&self) -> u8 {
+        self.head.tag
+    }
+
     /// When it ends whatever happens, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn absolute_deadline_ms(&self) -> u64 {
@@ -188,13 +199,12 @@ impl<'a> SessionView<'a> {
     /// The session without its content: enough to judge its deadlines.
     #[must_use]
     pub fn head(&self) -> Session {
-        let Head { complete, namespace, created, absolute_deadline_ms, idle_timeout_ms, .. } = self.head;
-        let birth = Birth { namespace: Arc::from(namespace), created, absolute_deadline_ms, idle_timeout_ms };
+        let birth = self.head.birth();
         let (last_seen_ms, lapsed, idle_timeout_ms) =
             (self.last_seen_ms, self.extras().lapsed, self.extras().idle_timeout_ms.clone());
         let body = Body { last_seen_ms, idle_timeout_ms, lapsed, ..Body::default() };
         let root = self.extras().revocation.clone().map_or(Root::Live(body), Root::Revoked);
-        Session { birth, complete, root }
+        Session { birth, complete: self.head.complete, root }
     }
 
     /// Same as [`super::Session::has_ended`].

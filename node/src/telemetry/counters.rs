@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::Durations;
+use super::redis::{DiscardRule, RedisCounters};
 
 /// Calls served since the start. A batch counts each of its items.
 #[derive(Debug, Default)]
@@ -13,7 +14,7 @@ pub struct Counters {
     reads: AtomicU64,
     writes: AtomicU64,
     replays: AtomicU64,
-    late_writes: AtomicU64,
+    redis: RedisCounters,
     exported: AtomicU64,
     imported: AtomicU64,
     durations: Durations,
@@ -70,15 +71,16 @@ impl Counters {
         self.replays.load(Ordering::Relaxed)
     }
 
-    /// Counts a write over the Redis protocol by a request that had read the session before its end.
-    pub fn add_late_write(&self) {
-        self.late_writes.fetch_add(1, Ordering::Relaxed);
+    /// The counters of the Redis front end.
+    #[must_use]
+    pub fn redis(&self) -> &RedisCounters {
+        &self.redis
     }
 
-    /// Such writes so far.
+    /// Redis writes that were discarded because their session had ended, by any rule.
     #[must_use]
     pub fn late_writes(&self) -> u64 {
-        self.late_writes.load(Ordering::Relaxed)
+        DiscardRule::ALL.into_iter().map(|rule| self.redis.discarded(rule)).sum()
     }
 
     /// Counts records that were handed out by an export.

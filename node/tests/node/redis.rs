@@ -75,11 +75,16 @@ pub(crate) fn listening(address: &str) -> String {
 
 /// A node in each of two regions, and where they take Redis clients.
 pub(crate) async fn two_regions() -> (World, [String; 2], Vec<TestNode>) {
+    two_regions_with("").await
+}
+
+/// Like [`two_regions`], with more configuration after the `[redis]` table.
+async fn two_regions_with(more: &str) -> (World, [String; 2], Vec<TestNode>) {
     let world = World::new(&[("eu", "eu-1"), ("us", "us-1")]);
     let addresses = [free_address(), free_address()];
     let nodes = vec![
-        world.start(0, &listening(&addresses[0])).await,
-        world.start(1, &listening(&addresses[1])).await,
+        world.start(0, &(listening(&addresses[0]) + more)).await,
+        world.start(1, &(listening(&addresses[1]) + more)).await,
     ];
     settled(&nodes).await;
     (world, addresses, nodes)
@@ -110,7 +115,7 @@ async fn listed_keys_are_given_back() {
     expected.insert("sess:hash".to_owned());
     let (mut cursor, mut found, mut pages) = ("0".to_owned(), Vec::new(), 0);
     while pages == 0 || cursor != "0" {
-        let reply = redis.ask(&format!("SCAN {cursor} COUNT 9 MATCH s*")).await;
+        let reply = redis.ask(&format!("SCAN {cursor} COUNT 9 MATCH sess:*")).await;
         let mut parts = reply.split(' ').map(str::to_owned);
         (cursor, pages) = (parts.next().unwrap(), pages + 1);
         found.extend(parts);
@@ -120,8 +125,8 @@ async fn listed_keys_are_given_back() {
     assert_eq!(BTreeSet::from_iter(found), expected);
     redis
         .assert_all(&[
-            ("KEYS *:h?sh", "sess:hash"),
-            ("SCAN x", "ERR value is not an integer or out of range"),
+            ("KEYS sess:h?sh", "sess:hash"),
+            ("SCAN x", "ERR invalid cursor"),
             ("SCAN 0 COUNT", "ERR syntax error"),
             ("SCAN 0 COUNT 0", "ERR syntax error"),
             ("SELECT 1", "OK"),
@@ -166,7 +171,7 @@ async fn keys_are_as_redis_has_them() {
             ("EXEC", "OK 1"),
             ("SELECT 1", "OK"),
             ("GET k", "nil"),
-            ("FROB", "ERR unknown command 'FROB'"),
+            ("FROB", "ERR unknown command 'FROB', with args beginning with:"),
             ("APPEND a xy", "2"),
             ("APPEND a z", "3"),
             ("GETRANGE a -2 -1", "yz"),
@@ -256,7 +261,6 @@ async fn scripts_hold_locks_and_flushing_ends_all() {
             (&format!("EVAL \"{release}\" 1 lock me"), "1"),
             ("SET lock you NX PX 60000", "OK"),
             ("EVALSHA ffff 0", "NOSCRIPT No matching script. Please use EVAL."),
-            ("EVAL \"return redis.call('EVAL','return 1',0)\" 0", "ERR unknown command 'EVAL'"),
             ("EVAL \"return redis.call('TTL',KEYS[1])>50\" 1 lock", "1"),
             ("SELECT 1", "OK"),
             ("SET other v", "OK"),
@@ -271,6 +275,8 @@ async fn scripts_hold_locks_and_flushing_ends_all() {
             ("GET other", "nil"),
         ])
         .await;
+    let nested = redis.ask("EVAL \"return redis.call('EVAL','return 1',0)\" 0").await;
+    assert!(nested.contains("not allowed from script"), "{nested}");
     node.stop().await;
 }
 
@@ -351,9 +357,10 @@ async fn who_listens_at_another_node_is_told_each_thing_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_session_of_express_lives_in_every_region_and_its_logout_is_final() {
-    const KEY: &str = "sess:8Zq0V1n0Jm2lq7a9dXk3";
+    const KEY: &str = "sess:8Zq0V1n0Jm2lq7a9dXk3Tb5cWn7eYp2g";
     const READ: &str = r#"{"cookie":{},"passport":{"user":"ada"}}"#;
-    let (_world, addresses, nodes) = two_regions().await;
+    let (_world, addresses, nodes) =
+        two_regions_with("[[redis.prefix]]\nstarts_with = 'sess:'\njson = true\n").await;
     let (mut eu, mut us) = (Redis::connect(&addresses[0]).await, Redis::connect(&addresses[1]).await);
     let set = |value: &str| format!("SET {KEY} '{value}' EX 600");
     let get = format!("GET {KEY}");
@@ -389,7 +396,7 @@ async fn a_session_of_express_lives_in_every_region_and_its_logout_is_final() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_logout_ends_a_session_that_only_a_region_knows_which_is_cut_off() {
-    const KEY: &str = "sess:only-us-knows-this-one";
+    const KEY: &str = "sess:only-us-knows-this-one-000000000";
     let world = World::new(&[("eu", "eu-1"), ("us", "us-1")]);
     let addresses = [free_address(), free_address()];
     let start = async |index: usize| world.start(index, &listening(&addresses[index])).await;
@@ -411,7 +418,7 @@ async fn a_logout_ends_a_session_that_only_a_region_knows_which_is_cut_off() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn php_goes_on_with_the_key_of_a_session_that_was_ended_from_outside() {
-    const KEY: &str = "PHPREDIS_SESSION:1p2h9tq8f0aj5e";
+    const KEY: &str = "PHPREDIS_SESSION:1p2h9tq8f0aj5e7c3d4k6m8n0r";
     let (world, address) = (World::new(&[("eu", "eu-1")]), free_address());
     let node = world.start(0, &listening(&address)).await;
     let mut redis = Redis::connect(&address).await;

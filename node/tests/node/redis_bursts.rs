@@ -15,7 +15,7 @@ use sojourn_proto::session::v1 as pb;
 use crate::redis::{Redis, listening, two_regions};
 use crate::support::nodes::{World, free_address};
 
-const COMMANDS: [(&str, u32); 12] = [
+const COMMANDS: [(&str, u32); 11] = [
     ("GET $key", 40),
     ("SET $key '$value' EX 600", 30),
     ("set $key '$value' xx keepttl", 5),
@@ -25,7 +25,6 @@ const COMMANDS: [(&str, u32); 12] = [
     ("PSETEX $key 0 '$value'", 1),
     ("EXPIRE $key 60000", 4),
     ("PEXPIRE $key 900000", 4),
-    ("GET $key more", 1),
     ("HSET $key field 1", 1),
     ("DEL $key", 1),
 ];
@@ -66,22 +65,23 @@ async fn a_pipeline_keeps_its_order_over_groups_waits_and_full_buffers() {
     }
 }
 
-/// No command of a transaction is answered by a burst.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_burst_answers_and_keeps_what_a_transaction_does() {
+async fn a_pipeline_has_the_same_effect_as_single_commands() {
     let (world, address) = (World::new(&[("eu", "eu-1")]), free_address());
     let node = world.start(0, &listening(&address)).await;
-    let (mut burst, mut transaction) = (Redis::connect(&address).await, Redis::connect(&address).await);
-    assert_eq!(transaction.ask("SELECT 1").await, "OK");
-    let prefixes = ["sess:", "PHPREDIS_SESSION:", "sess:", ":1:django.contrib.sessions.", "other:"];
+    let (mut burst, mut single) = (Redis::connect(&address).await, Redis::connect(&address).await);
+    assert_eq!(single.ask("SELECT 1").await, "OK");
+    let prefixes = ["sess:", "PHPREDIS_SESSION:", "sess:", ":1:django.contrib.sessions.cache", "other:"];
     for (seed, prefix) in (0..100).zip(prefixes.iter().cycle()) {
-        let (mut rng, key) = (StdRng::seed_from_u64(seed), format!("{prefix}{seed:022}"));
+        let (mut rng, key) = (StdRng::seed_from_u64(seed), format!("{prefix}{seed:032}"));
         let mut draw = |all: &[(&'static str, u32)]| all.choose_weighted(&mut rng, |it| it.1).unwrap().0;
         let line = |_| draw(&COMMANDS).replace("$key", &key).replace("$value", draw(&VALUES));
         let lines: Vec<String> = (0..=seed).map(line).collect();
-        assert_eq!(transaction.ask("MULTI").await, "OK");
-        transaction.ask_together(&lines).await;
-        assert_eq!(burst.ask_together(&lines).await.join(" "), transaction.ask("EXEC").await, "{lines:#?}");
+        let mut expected = Vec::new();
+        for line in &lines {
+            expected.push(single.ask(line).await);
+        }
+        assert_eq!(burst.ask_together(&lines).await, expected, "{lines:#?}");
         let kept = async |namespace: &str| {
             let get = pb::GetRequest { namespace: namespace.into(), session_id: key.clone(), options: None };
             let session = node.sessions().get(get).await.ok()?.into_inner().session?;

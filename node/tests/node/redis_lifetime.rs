@@ -14,6 +14,7 @@ use crate::redis::{Redis, listening};
 use crate::support::nodes::{TestNode, World, assert_refused, free_address, until};
 
 const DAY_MS: u64 = 86_400_000;
+const KEY: &str = "sess:8Zq0V1n0Jm2lq7a9dXk3Tb5cWn7eYp2g";
 /// 31 days, as Flask has it.
 const TTL_S: u64 = 2_678_400;
 
@@ -54,11 +55,11 @@ async fn a_session_in_use_lives_on_stays_listed_and_its_logout_is_final() {
     const VALUE: &str = r#"{"passport":{"user":"ada"}}"#;
     let (_world, node, mut redis, calendar) = start().await;
     let mut users = DirectoryServiceClient::new(node.channel.clone());
-    let (save, touch) = (format!("SET sess:a '{VALUE}' EX {TTL_S}"), format!("EXPIRE sess:a {TTL_S}"));
+    let (save, touch) = (format!("SET {KEY} '{VALUE}' EX {TTL_S}"), format!("EXPIRE {KEY} {TTL_S}"));
     assert_eq!(redis.ask(&save).await, "OK");
     for month in 1..=14 {
         calendar.pass_days(30);
-        redis.assert_all(&[("GET sess:a", VALUE), (&touch, "1")]).await;
+        redis.assert_all(&[(&format!("GET {KEY}"), VALUE), (&touch, "1")]).await;
         let list = directory::ListSessionsRequest { namespace: "redis".into(), principal: "ada".into() };
         assert_eq!(users.list_sessions(list).await.unwrap().into_inner().sessions.len(), 1, "month {month}");
     }
@@ -69,7 +70,7 @@ async fn a_session_in_use_lives_on_stays_listed_and_its_logout_is_final() {
         .unwrap();
     assert_eq!(redis.ask(&save).await, "OK");
     for _ in 0..8 {
-        redis.assert_all(&[(&touch, "0"), ("GET sess:a", "nil")]).await;
+        redis.assert_all(&[(&touch, "0"), (&format!("GET {KEY}"), "nil")]).await;
         calendar.pass_days(30);
     }
     until("all records are gone", async || node.status().await.unwrap().sessions == 0).await;
@@ -78,12 +79,19 @@ async fn a_session_in_use_lives_on_stays_listed_and_its_logout_is_final() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_end_is_remembered_for_90_days() {
     let (_world, node, mut redis, calendar) = start().await;
-    redis.assert_all(&[("SET sess:idle v EX 60", "OK"), ("SET sess:deleted v", "OK")]).await;
+    redis
+        .assert_all(&[("SET sess:idle v EX 60", "OK"), ("SET sess:deleted0000000000000000000000000 v", "OK")])
+        .await;
     calendar.pass_days(80);
-    assert_eq!(redis.ask("DEL sess:deleted").await, "1");
+    assert_eq!(redis.ask("DEL sess:deleted0000000000000000000000000").await, "1");
     calendar.pass_days(89);
     until("the idle one is gone", async || node.status().await.unwrap().sessions == 1).await;
-    redis.assert_all(&[("SET sess:deleted late", "OK"), ("GET sess:deleted", "nil")]).await;
+    redis
+        .assert_all(&[
+            ("SET sess:deleted0000000000000000000000000 late", "OK"),
+            ("GET sess:deleted0000000000000000000000000", "nil"),
+        ])
+        .await;
     calendar.pass_days(2);
     until("both are gone", async || node.status().await.unwrap().sessions == 0).await;
 }
@@ -95,9 +103,9 @@ async fn a_policy_sets_an_absolute_end_and_grpc_clients_always_have_one() {
     let set = directory::SetPolicyRequest { namespace: "redis".into(), policy, ..Default::default() };
     DirectoryServiceClient::new(node.channel.clone()).set_policy(set).await.unwrap();
     for read in ["v", "nil"] {
-        assert_eq!(redis.ask("SET sess:a v").await, "OK");
+        assert_eq!(redis.ask(&format!("SET {KEY} v")).await, "OK");
         calendar.pass_days(50);
-        assert_eq!(redis.ask("GET sess:a").await, read);
+        assert_eq!(redis.ask(&format!("GET {KEY}")).await, read);
     }
     let create = pb::CreateRequest { namespace: "shop".into(), open_ended: true, ..Default::default() };
     assert_refused(node.sessions().create(create).await, Code::InvalidArgument, "INVALID_FIELD");

@@ -70,8 +70,12 @@ impl Handler {
         let target =
             Target { key, partition: self.coordinator.engine.partition(&key), shown: SecretHash::FIRST };
         self.holds(target.partition)?;
+        let mut terms = Terms::default();
+        if session.birth.generation != crate::session::Generation::NONE {
+            terms.limits = Some(self.keys.prepare_import(deadline).await?);
+        }
         let command = Command::Merge(Box::new(session));
-        match self.coordinator.write(target, command, Terms::default(), deadline).await {
+        match self.coordinator.write(target, command, terms, deadline).await {
             Ok(committed) if committed.dot.is_some() => taken.merged += 1,
             Ok(_) => taken.unchanged += 1,
             Err(failure) => match failure.reason() {

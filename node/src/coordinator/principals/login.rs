@@ -69,7 +69,7 @@ impl Coordinator {
     }
 
     /// Carries the line of a session over into its principal's record of the current period.
-    pub(super) async fn list_again(
+    pub(in crate::coordinator) async fn list_again(
         &self,
         namespace: &str,
         name: &str,

@@ -64,6 +64,18 @@ impl Engine {
         inspect(cell.state.lock().cached(&key)?)
     }
 
+    /// Calls `inspect` with a record, or with `None` if the key has none, without taking a reference to it. Returns `None`
+    /// if the store must be read first. `inspect` runs under the partition's lock and may read the global partition:
+    /// nobody waits for another partition while holding the lock of that one.
+    pub(crate) fn try_inspect<T>(&self, key: Key, inspect: impl FnOnce(Option<&Bytes>) -> T) -> Option<T> {
+        let (_, cell) = self.shared.cell_of(&key).ok()?;
+        let mut state = cell.state.lock();
+        if let Some(record) = state.cached(&key) {
+            return Some(inspect(Some(record)));
+        }
+        matches!(state.look_up(&key, None), Lookup::Absent).then(|| inspect(None))
+    }
+
     /// Reads one record if memory can answer. `None`: call [`Self::read`] instead.
     #[must_use]
     pub fn read_now(&self, key: Key) -> Option<Option<Record>> {

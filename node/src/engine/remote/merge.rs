@@ -7,7 +7,7 @@ use crate::engine::partition::{Loaded, Lookup, PartitionState};
 use crate::engine::shared::Shared;
 use crate::session::codec::excerpt;
 use crate::session::codec::patch::Patch;
-use crate::session::{DecodeError, Key, Liveness, Session};
+use crate::session::{DecodeError, Key, Liveness, Session, SessionView};
 
 /// A record's change.
 pub(in crate::engine) struct Change {
@@ -66,13 +66,18 @@ impl Shared {
         held: Option<Bytes>,
         other: Session,
     ) -> Result<Merged, DecodeError> {
-        let changed = Changed::by(&other, held.as_ref(), self.config.base_bytes_min);
+        let held_view = held.as_ref().map(|held| SessionView::open(held, &self.decode)).transpose()?;
+        // A delta on the disk and an excerpt both extend the generation that they were taken from.
+        let is_same_generation = held_view.is_some_and(|view| view.generation() == other.birth.generation);
+        let base = held.as_ref().filter(|_| is_same_generation);
+        let changed = Changed::by(&other, base, self.config.base_bytes_min);
         let (session, state, was_live) = match &held {
             None => {
                 let state = other.encode();
                 (other, state, false)
             }
-            Some(held) => self.merged(held, other)?,
+            Some(held) if is_same_generation => self.merged(held, other)?,
+            Some(held) => self.merged_whole(held, other)?,
         };
         if held.as_ref() == Some(&state) {
             return Ok(Merged::Unchanged);

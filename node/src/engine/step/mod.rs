@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use crate::session::{
-    AuthBlock, Birth, Body, Counter, Dot, IdVerdict, Liveness, Members, Name, Presence, Register, Replays,
-    Revocation, Root, SecretHash, Session, SessionLimits, Stamp, Unread,
+    AuthBlock, Birth, Body, Counter, Dot, Generation, IdVerdict, Liveness, Members, Name, Presence, Register,
+    Replays, Revocation, Root, SecretHash, Session, SessionLimits, Stamp, Unread,
 };
 
 use crate::engine::command::{Changes, Command, Create, Expectation, Reply, Rotate, SetChange, Update};
 use crate::engine::validate::limits::{check_auth, check_changes, check_create, check_grace, check_state};
+pub(crate) use key::DELETED;
 use merge::merge;
 pub(super) use overwrite::{Overwrite, overwrite, overwritten};
 
@@ -114,6 +115,7 @@ pub fn step(state: Option<Session>, command: &Command, ctx: &StepContext<'_>) ->
         Command::Revoke { reason } => revoke(state, reason, ctx),
         Command::Lapse { last_seen_ms } => lapse(state, *last_seen_ms, ctx),
         Command::Merge(brought) => merge(state, brought, ctx),
+        Command::Key(write) => key::write(state, write, ctx),
     }
 }
 
@@ -192,6 +194,8 @@ fn insert(state: Option<&Session>, create: &Create, ctx: &StepContext<'_>) -> Re
         created: ctx.stamp,
         absolute_deadline_ms: ctx.now_ms.saturating_add(create.absolute_timeout_ms),
         idle_timeout_ms: create.idle_timeout_ms,
+        generation: Generation::NONE,
+        tag: 0,
     });
     if let Root::Live(body) = &mut session.root {
         let fragment = changed(body, &create.changes, ctx)?;
@@ -395,6 +399,7 @@ fn change_set(body: &Body, sets: &mut BTreeMap<Name, Members>, change: &SetChang
     }
 }
 
+mod key;
 mod merge;
 mod overwrite;
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::ExecuteOptions;
-use crate::engine::command::{Changes, Command, Reply, Update};
+use crate::engine::command::{Command, Reply};
 use crate::engine::error::EngineError;
 use crate::engine::log::{EntryView, LogEntry};
 use crate::engine::partition::PartitionState;
@@ -13,7 +13,7 @@ use crate::engine::shared::Shared;
 use crate::engine::step::{Overwrite, StepContext, overwrite, overwritten};
 use crate::engine::validate::limits::check_encoded;
 use crate::session::hlc::from_wall_ms;
-use crate::session::{AttributeRef, AttributeRefs, Dot, Key, SessionView, Stamp, Unread};
+use crate::session::{AttributeRef, Dot, Key, SessionView, Stamp, Unread};
 
 /// A write that has its dot and its timestamp.
 struct Write<'w> {
@@ -40,43 +40,13 @@ impl Shared {
         now_ms: u64,
     ) -> Result<Outcome, EngineError> {
         let write = self.begin_write(self.next_dot(partition), key, options, now_ms);
-        if let (Some(record), Command::Update(update)) = (partition.cached(&key), command)
-            && let (Some(attributes), Ok(view)) =
-                (overwritten(update), SessionView::open(record, &self.decode))
-            && let Some(overwrite) = overwrite(view, &attributes, update, &write.ctx)
+        if let (Some(record), Some(attributes)) = (partition.cached(&key), overwritten(command))
+            && let Ok(view) = SessionView::open(record, &self.decode)
+            && let Some(overwrite) = overwrite(view, &attributes, command, &write.ctx)
         {
-            return self.apply_overwrite(partition, &write, overwrite, &attributes, || command.clone());
+            return self.apply_overwrite(partition, &write, overwrite, &attributes, command);
         }
         self.apply_step(partition, &write, command)
-    }
-
-    /// Runs an update on a record in memory, with the attributes that `find` gives in the place of its changes. None:
-    /// nothing has changed.
-    pub(super) fn apply_found<'a>(
-        &self,
-        partition: &mut PartitionState,
-        key: Key,
-        update: &Update,
-        options: &ExecuteOptions,
-        find: impl FnOnce(&mut SessionView<'_>) -> Option<AttributeRefs<'a>>,
-    ) -> Option<Outcome> {
-        let dot = self.next_dot(partition);
-        // A released partition has no record in memory.
-        let view = SessionView::open(partition.cached(&key)?, &self.decode).ok()?;
-        let attributes = find(&mut view.clone())?;
-        let write = self.begin_write(dot, key, options, self.trusted_wall_ms().ok()?);
-        let command = || {
-            let set_attributes = attributes.iter().map(AttributeRef::copied).collect();
-            Command::Update(Update {
-                changes: Changes { set_attributes, ..Changes::default() },
-                ..update.clone()
-            })
-        };
-        let outcome = match overwrite(view, &attributes, update, &write.ctx) {
-            Some(overwrite) => self.apply_overwrite(partition, &write, overwrite, &attributes, command),
-            None => self.apply_step(partition, &write, &command()),
-        };
-        outcome.ok()
     }
 
     fn next_dot(&self, partition: &PartitionState) -> Dot {
@@ -91,18 +61,18 @@ impl Shared {
         Write { key, options, ctx: StepContext { dot, stamp, now_ms, shown: options.shown, limits, unread } }
     }
 
-    /// `command` gives the same change for the whole session, to compare the patch with.
+    /// `command` is the same change for the whole session, to compare the patch with.
     fn apply_overwrite(
         &self,
         partition: &mut PartitionState,
         write: &Write<'_>,
         overwrite: Overwrite,
         attributes: &[AttributeRef<'_>],
-        command: impl FnOnce() -> Command,
+        command: &Command,
     ) -> Result<Outcome, EngineError> {
         let Write { key, ctx, .. } = write;
         let expected =
-            self.config.verify_excerpts.then(|| self.encoded_change(partition.cached(key)?, &command(), ctx));
+            self.config.verify_excerpts.then(|| self.encoded_change(partition.cached(key)?, command, ctx));
         let Overwrite::Patch(patch) = overwrite else {
             assert!(expected.flatten().is_none(), "an update without a patch changes the whole session");
             return Ok(Outcome { reply: Reply::Updated, dot: None, block: None });

@@ -6,6 +6,7 @@ mod apply;
 mod change;
 mod check;
 mod commit;
+mod key;
 mod stamp;
 
 use std::sync::Arc;
@@ -13,16 +14,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::engine::Engine;
-use crate::engine::command::{Command, Reply, Update};
+use crate::engine::command::{Command, Reply};
 use crate::engine::error::EngineError;
 use crate::engine::partition::PartitionState;
 use crate::engine::partition::idempotency::Window;
 use crate::engine::shared::{Cell, Shared};
-use crate::session::{
-    AttributeRefs, Dot, Key, Partition, SecretHash, SessionLimits, SessionView, VersionVector,
-};
+use crate::session::{Dot, Key, Partition, SecretHash, SessionLimits, SessionView, VersionVector};
 use crate::telemetry::TraceParent;
 use commit::Attempt;
+pub(crate) use key::Logged;
 
 /// When a write counts as kept on this node's disk.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -141,27 +141,6 @@ impl Engine {
         }
         shared.committed(partition, cell, command, &committed);
         Some((committed, block))
-    }
-
-    /// Sets attributes of a record in memory as a buffered write, for a caller that needs neither state nor causal token,
-    /// and has no idempotency key. `update` tells what becomes of the idle deadline, and has no changes of its own. `find`
-    /// runs under the partition's lock, as with [`Self::inspect_now`]. False: nothing has changed.
-    pub(crate) fn set_now<'a>(
-        &self,
-        key: Key,
-        update: &Update,
-        options: &ExecuteOptions,
-        find: impl FnOnce(&mut SessionView<'_>) -> Option<AttributeRefs<'a>>,
-    ) -> bool {
-        let shared = &self.shared;
-        let Some((_, cell)) = shared.cell_of(&key).ok().filter(|_| shared.has_room()) else { return false };
-        let outcome = shared.with(cell, |state| {
-            let outcome = shared.apply_found(state, key, update, options, find);
-            outcome.filter(|outcome| outcome.block.is_some() || is_durable(state, &key, Durability::Buffered))
-        });
-        let Some(outcome) = outcome else { return false };
-        shared.after_command(cell, outcome.dot);
-        true
     }
 
     /// Waits until the disk has a log block for good.

@@ -3,6 +3,7 @@
 mod pattern;
 
 use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use bytes::Bytes;
@@ -13,7 +14,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 pub(super) use self::pattern::matches;
 use super::error::{Answer, error};
 use super::protocol::Reply;
-use crate::api::{Broadcast, Calls};
+use crate::replication::{Broadcast, Replication};
 
 /// Messages that wait for one client. One that is further behind loses its connection, as with Redis.
 const MESSAGES_MAX: usize = 1_024;
@@ -53,7 +54,7 @@ pub(super) struct Channels {
     /// Expiries that were told, with the number of the look.
     expired: Mutex<VecDeque<(u32, u128)>>,
     /// Reaches them. None where there are no others.
-    others: Option<Calls>,
+    others: Option<Arc<Replication>>,
 }
 
 type Clients = HashMap<i64, mpsc::Sender<Reply>>;
@@ -73,7 +74,7 @@ pub(super) struct Subscriber {
 }
 
 impl Channels {
-    pub(super) fn new(others: Calls) -> Self {
+    pub(super) fn new(others: Arc<Replication>) -> Self {
         Self { others: Some(others), ..Self::default() }
     }
 
@@ -159,6 +160,13 @@ impl Channels {
             send(clients, vec![Reply::bulk("pmessage"), wanted, name.clone(), message.clone()]);
         }
         received
+    }
+
+    /// How many clients at this node would receive a message on a channel.
+    pub(super) fn receivers(&self, channel: &Bytes) -> usize {
+        let listeners = self.listeners.lock();
+        let by_pattern = listeners.patterns.iter().filter(|(wanted, _)| matches(wanted, channel));
+        by_pattern.map(|(_, clients)| clients).chain(listeners.channels.get(channel)).map(HashMap::len).sum()
     }
 
     /// How many clients listen to a channel.

@@ -1,15 +1,14 @@
-//! PURE. Reads the parts of commands.
+//! PURE. Parses the arguments of commands as Redis 7.0 does.
 
 use std::borrow::Cow;
 
 use crate::redis::error::{Answer, NOT_AN_INTEGER, SYNTAX, error};
-use crate::redis::keyspace::{Condition, Ttl};
 use crate::redis::protocol::Reply;
 
 /// The longest text of a client that an error repeats.
 const REPEATED_BYTES_MAX: usize = 64;
 
-/// A word in capitals, for comparison.
+/// A word in uppercase, for comparison.
 pub(super) fn name_of(part: &[u8]) -> Cow<'_, str> {
     let mut name = String::from_utf8_lossy(&part[..part.len().min(REPEATED_BYTES_MAX)]);
     if name.bytes().any(|byte| byte.is_ascii_lowercase()) {
@@ -18,136 +17,98 @@ pub(super) fn name_of(part: &[u8]) -> Cow<'_, str> {
     name
 }
 
-/// A client's own words, as an error may repeat them.
+/// The name of a command or an option, as an error may repeat it.
 pub(super) fn text(part: &[u8]) -> String {
     part[..part.len().min(REPEATED_BYTES_MAX)].escape_ascii().to_string()
 }
 
-/// How many there are.
 pub(super) fn count(items: usize) -> Reply {
     Reply::Integer(i64::try_from(items).unwrap_or(i64::MAX))
 }
 
-/// A whole number.
+pub(super) fn wrong_count<T>(command: &str) -> Answer<T> {
+    error(format!("ERR wrong number of arguments for '{command}' command"))
+}
+
+/// A 64-bit integer in its only spelling: no plus sign, no leading zero, no space.
 pub(super) fn integer(part: &[u8]) -> Answer<i64> {
-    let number = std::str::from_utf8(part).ok().and_then(|text| text.parse().ok());
+    let is_canonical = matches!(part, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
+    let number = str::from_utf8(part).ok().filter(|_| is_canonical).and_then(|text| text.parse().ok());
     number.map_or_else(|| error(NOT_AN_INTEGER), Ok)
 }
 
-/// How a time is told: in seconds or milliseconds, from now or since the Unix epoch.
+/// How a time is given: in seconds or milliseconds, from now or since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct TimeForm {
-    pub(super) unit_ms: i64,
-    pub(super) is_from_now: bool,
+pub(super) enum TimeForm {
+    Ex,
+    Px,
+    ExAt,
+    PxAt,
 }
 
-pub(super) const SECONDS: TimeForm = TimeForm { unit_ms: 1_000, is_from_now: true };
-pub(super) const MILLISECONDS: TimeForm = TimeForm { unit_ms: 1, is_from_now: true };
-
 impl TimeForm {
-    /// The form of an option: `EX`, `PX`, `EXAT` or `PXAT`.
-    fn of(option: &str) -> Option<Self> {
-        Some(match option {
-            "EX" => SECONDS,
-            "PX" => MILLISECONDS,
-            "EXAT" => Self { is_from_now: false, ..SECONDS },
-            "PXAT" => Self { is_from_now: false, ..MILLISECONDS },
-            _ => return None,
-        })
+    /// The time in milliseconds since the Unix epoch.
+    pub(super) fn at_ms(self, time: i64, now_ms: u64, command: &str) -> Answer<i64> {
+        let unit_ms = if matches!(self, Self::Ex | Self::ExAt) { 1_000 } else { 1 };
+        let base_ms = if matches!(self, Self::Ex | Self::Px) { now_ms } else { 0 };
+        let at_ms = time.checked_mul(unit_ms).and_then(|time_ms| time_ms.checked_add_unsigned(base_ms));
+        at_ms.map_or_else(|| invalid_time(command), Ok)
     }
 
-    /// How many milliseconds from now a time is; less than 1 if it has passed.
-    pub(super) fn read(self, part: &[u8], now_ms: u64) -> Answer<i64> {
-        let time_ms = integer(part)?.checked_mul(self.unit_ms);
-        let now_ms = if self.is_from_now { 0 } else { i64::try_from(now_ms).unwrap_or(i64::MAX) };
-        time_ms.and_then(|time_ms| time_ms.checked_sub(now_ms)).map_or_else(|| error(NOT_AN_INTEGER), Ok)
+    /// As [`Self::at_ms`] for `SET` and its relatives, which accept only positive numbers.
+    pub(super) fn parse_positive(self, part: &[u8], now_ms: u64, command: &str) -> Answer<u64> {
+        match integer(part)? {
+            time @ 1.. => Ok(self.at_ms(time, now_ms, command)?.unsigned_abs()),
+            _ => invalid_time(command),
+        }
     }
+}
+
+fn invalid_time<T>(command: &str) -> Answer<T> {
+    error(format!("ERR invalid expire time in '{command}' command"))
 }
 
 /// The options of `SET` and `GETEX`, in any order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Options {
-    pub(super) condition: Condition,
-    /// None: not told.
-    pub(super) ttl: Option<Ttl>,
-    /// Answer with what was there before.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Options<'a> {
+    /// `XX` demands that the key exists, `NX` that it does not.
+    pub(super) must_exist: Option<bool>,
     pub(super) returns_old: bool,
+    /// `KEEPTTL` for `SET`, `PERSIST` for `GETEX`.
+    pub(super) has_ttl_flag: bool,
+    pub(super) time: Option<(TimeForm, &'a [u8])>,
 }
 
-impl Options {
-    pub(super) fn read(
-        command: &str,
-        parts: impl IntoIterator<Item: AsRef<[u8]>>,
-        now_ms: u64,
-    ) -> Answer<Self> {
-        let mut read = Self { condition: Condition::None, ttl: None, returns_old: false };
-        let mut parts = parts.into_iter();
+impl<'a> Options<'a> {
+    pub(super) fn parse(parts: &[&'a [u8]], is_set: bool) -> Answer<Self> {
+        const FORMS: [(&str, TimeForm); 4] =
+            [("EX", TimeForm::Ex), ("PX", TimeForm::Px), ("EXAT", TimeForm::ExAt), ("PXAT", TimeForm::PxAt)];
+        let mut options = Self::default();
+        let mut parts = parts.iter();
         while let Some(part) = parts.next() {
-            let option = name_of(part.as_ref());
-            let form = TimeForm::of(&option);
-            match (option.as_ref(), form) {
-                ("NX", _) if read.condition != Condition::IfPresent => read.condition = Condition::IfAbsent,
-                ("XX", _) if read.condition != Condition::IfAbsent => read.condition = Condition::IfPresent,
-                ("GET", _) => read.returns_old = true,
-                ("KEEPTTL", _) if read.ttl.is_none() => read.ttl = Some(Ttl::Keep),
-                ("PERSIST", _) if read.ttl.is_none() => read.ttl = Some(Ttl::Longest),
-                (_, Some(form)) if read.ttl.is_none() => {
-                    let Some(time) = parts.next() else { return error(SYNTAX) };
-                    read.ttl = Some(timeout(command, form, time.as_ref(), now_ms)?);
-                }
-                _ => return error(SYNTAX),
+            let is = |name: &str| part.eq_ignore_ascii_case(name.as_bytes());
+            if let Some((_, form)) = FORMS.into_iter().find(|(name, _)| is(name)) {
+                let is_allowed =
+                    !options.has_ttl_flag && options.time.is_none_or(|(earlier, _)| earlier == form);
+                let Some(time) = parts.next().filter(|_| is_allowed) else { return error(SYNTAX) };
+                options.time = Some((form, time));
+            } else if is_set && is("NX") && options.must_exist != Some(true) {
+                options.must_exist = Some(false);
+            } else if is_set && is("XX") && options.must_exist != Some(false) {
+                options.must_exist = Some(true);
+            } else if is_set && is("GET") {
+                options.returns_old = true;
+            } else if is(if is_set { "KEEPTTL" } else { "PERSIST" }) && options.time.is_none() {
+                options.has_ttl_flag = true;
+            } else {
+                return error(SYNTAX);
             }
         }
-        Ok(read)
-    }
-}
-
-/// A time-out that lies ahead.
-pub(super) fn timeout(command: &str, form: TimeForm, part: &[u8], now_ms: u64) -> Answer<Ttl> {
-    match u64::try_from(form.read(part, now_ms)?) {
-        Ok(ms) if ms > 0 => Ok(Ttl::Ms(ms)),
-        _ if !form.is_from_now => Ok(Ttl::Ms(1)),
-        _ => error(format!("ERR invalid expire time in '{}' command", command.to_lowercase())),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use bytes::Bytes;
-
-    use super::*;
-
-    fn read(line: &'static str) -> Answer<Options> {
-        let parts: Vec<Bytes> =
-            line.split_whitespace().map(|part| Bytes::from_static(part.as_bytes())).collect();
-        Options::read("SET", &parts, 1_000_000)
+        Ok(options)
     }
 
-    #[test]
-    fn options_stand_in_any_order_and_case() {
-        let expected =
-            Options { condition: Condition::IfAbsent, ttl: Some(Ttl::Ms(5_000)), returns_old: true };
-        for line in ["NX EX 5 GET", "get px 5000 nx", "EXAT 1005 NX GET", "Get Nx PxAt 1005000"] {
-            assert_eq!(read(line), Ok(expected), "{line}");
-        }
-        assert_eq!(read("EXAT 1").unwrap().ttl, Some(Ttl::Ms(1)), "it ends at once");
-        assert_eq!(read("XX KEEPTTL").unwrap().ttl, Some(Ttl::Keep));
-        assert_eq!(read("").unwrap().ttl, None);
-    }
-
-    #[test]
-    fn what_redis_refuses_is_refused_with_its_words() {
-        for (line, told) in [
-            ("NX XX", SYNTAX),
-            ("EX", SYNTAX),
-            ("EX 1 PX 1", SYNTAX),
-            ("FOO", SYNTAX),
-            ("EX x", NOT_AN_INTEGER),
-            ("EX 9223372036854775807", NOT_AN_INTEGER),
-            ("EX 0", "ERR invalid expire time in 'set' command"),
-            ("PX -5", "ERR invalid expire time in 'set' command"),
-        ] {
-            assert_eq!(read(line), Err(Reply::Error(told.to_owned())), "{line}");
-        }
+    /// When the key is to expire, in milliseconds since the Unix epoch.
+    pub(super) fn expiry_ms(&self, now_ms: u64, command: &str) -> Answer<Option<u64>> {
+        self.time.map(|(form, time)| form.parse_positive(time, now_ms, command)).transpose()
     }
 }

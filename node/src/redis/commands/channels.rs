@@ -3,63 +3,56 @@
 use bytes::Bytes;
 
 use super::Command;
-use super::arguments::{count, name_of, text};
+use super::arguments::{count, name_of, text, wrong_count};
+use crate::access::Role;
 use crate::redis::channels::Kind;
+use crate::redis::client::Client;
 use crate::redis::connection::Connection;
 use crate::redis::error::{Answer, error};
-use crate::redis::protocol::{Reply, Version};
+use crate::redis::protocol::Reply;
 
-/// What a client that listens may still say if it speaks RESP2, where messages and replies look alike.
-const WHILE_LISTENING: [&str; 8] =
-    ["SUBSCRIBE", "UNSUBSCRIBE", "PSUBSCRIBE", "PUNSUBSCRIBE", "PING", "QUIT", "RESET", "HELLO"];
+/// What a client may still send while it has subscriptions in RESP2.
+const WHILE_LISTENING: [&str; 3] = ["quit", "reset", "hello"];
 
 impl Connection {
-    /// The replies to a command about what the client listens to, each by itself. None: it is about something else.
-    pub(super) fn of_subscriptions(&mut self, name: &str, names: &[Bytes]) -> Option<Vec<Reply>> {
-        let (kind, begins) = match name {
-            "SUBSCRIBE" => (Kind::Channel, true),
-            "PSUBSCRIBE" => (Kind::Pattern, true),
-            "UNSUBSCRIBE" => (Kind::Channel, false),
-            "PUNSUBSCRIBE" => (Kind::Pattern, false),
-            "PING" if self.subscriber.is_some() && self.version == Version::Two => {
+    /// The replies to a command about the client's subscriptions. `None`: it is about something else.
+    pub(in crate::redis) fn of_subscriptions(
+        &mut self,
+        command: Command,
+        names: &[Bytes],
+    ) -> Option<Vec<Reply>> {
+        let (kind, begins) = match command.name {
+            _ if self.multi.is_open() => return None,
+            "subscribe" => (Kind::Channel, true),
+            "psubscribe" => (Kind::Pattern, true),
+            "unsubscribe" => (Kind::Channel, false),
+            "punsubscribe" => (Kind::Pattern, false),
+            "ping" if self.is_listening() => {
                 let message = names.first().cloned().unwrap_or_default();
                 return Some(vec![Reply::Array(vec![Reply::bulk("pong"), Reply::Bulk(message)])]);
             }
-            _ if self.subscriber.is_some()
-                && self.version == Version::Two
-                && !WHILE_LISTENING.contains(&name) =>
-            {
-                let allowed =
-                    "only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
-                let name = text(name.to_lowercase().as_bytes());
+            name if self.is_listening() && !WHILE_LISTENING.contains(&name) => {
+                let allowed = "only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context";
                 return Some(vec![Reply::Error(format!("ERR Can't execute '{name}': {allowed}"))]);
             }
             _ => return None,
         };
-        if self.queue.is_some() {
-            return Some(vec![Reply::Error(format!("ERR {name} is not allowed in transactions"))]);
+        let channels = &self.client.shared.channels;
+        if !begins {
+            return Some(channels.unsubscribe(&mut self.subscriber, kind, names));
         }
-        let channels = &self.shared.channels;
-        Some(match (begins, names) {
-            (true, []) => {
-                let message = format!("ERR wrong number of arguments for '{}' command", name.to_lowercase());
-                vec![Reply::Error(message)]
-            }
-            (true, _) => {
-                let subscribe = |name| channels.subscribe(&mut self.subscriber, self.id, kind, name);
-                names.iter().map(subscribe).map(|answer| answer.unwrap_or_else(|refused| refused)).collect()
-            }
-            (false, _) => channels.unsubscribe(&mut self.subscriber, kind, names),
-        })
+        let subscribe = |name| channels.subscribe(&mut self.subscriber, self.id, kind, name);
+        Some(names.iter().map(subscribe).map(|answer| answer.unwrap_or_else(|rejected| rejected)).collect())
     }
 }
 
-impl Command<'_> {
-    pub(super) fn of_channels(&self) -> Answer {
+impl Client {
+    pub(in crate::redis) fn of_channels(&self, name: &'static str, parts: &[Bytes]) -> Answer {
+        self.permit(name, Role::App)?;
         let channels = &self.shared.channels;
-        match (self.name, self.parts) {
-            ("PUBLISH", [channel, message]) => Ok(count(channels.publish(channel, message))),
-            ("PUBSUB", [action, names @ ..]) => match name_of(action).as_ref() {
+        match (name, parts) {
+            ("publish", [channel, message]) => Ok(count(channels.publish(channel, message))),
+            (_, [action, names @ ..]) => match name_of(action).as_ref() {
                 "NUMPAT" => Ok(count(channels.patterns())),
                 "NUMSUB" => {
                     let heard =
@@ -68,7 +61,7 @@ impl Command<'_> {
                 }
                 _ => error(format!("ERR unknown subcommand '{}' of PUBSUB", text(action))),
             },
-            _ => self.wrong_count(),
+            (_, []) => wrong_count(name),
         }
     }
 }

@@ -1,104 +1,90 @@
-//! Commands about hashes.
+//! PURE. Commands on hashes.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use sojourn_proto::session::v1 as pb;
-
-use super::Command;
-use super::arguments::count;
+use super::arguments::{integer, wrong_count};
+use super::strings::OVERFLOW;
+use super::{Args, Outcome, bulk};
 use crate::redis::error::{Answer, error};
-use crate::redis::keyspace::{Condition, Edit, Held, Ttl, Write, Written, bytes_of};
+use crate::redis::keyspace::{Fields, Transaction};
 use crate::redis::protocol::Reply;
 
-impl Command<'_> {
-    pub(super) async fn of_hashes(&self) -> Answer {
-        match (self.name, self.parts) {
-            ("HSET" | "HMSET", [key, pairs @ ..]) if !pairs.is_empty() && pairs.len().is_multiple_of(2) => {
-                self.set_fields(key, pairs).await
-            }
-            ("HSETNX", [key, field, value]) => {
-                if self.fields(key).await?.contains_key(&field_name(field)?) {
-                    return Ok(Reply::Integer(0));
-                }
-                self.set_fields(key, &[field.clone(), value.clone()]).await
-            }
-            ("HGET", [key, field]) => Ok(value(&self.fields(key).await?, field)),
-            ("HMGET", [key, fields @ ..]) if !fields.is_empty() => {
-                let held = self.fields(key).await?;
-                Ok(Reply::Array(fields.iter().map(|field| value(&held, field)).collect()))
-            }
-            ("HGETALL", [key]) => {
-                let held = self.fields(key).await?;
-                Ok(Reply::Map(
-                    held.into_iter().map(|(name, value)| (Reply::bulk(name), bulk(&value))).collect(),
-                ))
-            }
-            ("HDEL", [key, fields @ ..]) if !fields.is_empty() => self.remove_fields(key, fields).await,
-            ("HKEYS", [key]) => {
-                Ok(Reply::Array(self.fields(key).await?.into_keys().map(Reply::bulk).collect()))
-            }
-            ("HVALS", [key]) => Ok(Reply::Array(self.fields(key).await?.values().map(bulk).collect())),
-            ("HLEN", [key]) => Ok(count(self.fields(key).await?.len())),
-            ("HEXISTS", [key, field]) => {
-                let is_there = value(&self.fields(key).await?, field) != Reply::Nil;
-                Ok(Reply::Integer(is_there.into()))
-            }
-            _ => self.wrong_count(),
-        }
-    }
-
-    async fn fields(&self, key: &Bytes) -> Answer<BTreeMap<String, pb::Value>> {
-        let held = self.keyspace.read(&self.key(key)).await?;
-        fields_of(held.as_ref())
-    }
-
-    async fn set_fields(&self, key: &Bytes, pairs: &[Bytes]) -> Answer {
-        let set = pairs.chunks_exact(2).map(|pair| Ok((field_name(&pair[0])?, pair[1].clone())));
-        let set: Vec<(String, Bytes)> = set.collect::<Answer<_>>()?;
-        let names: Vec<String> = set.iter().map(|(name, _)| name.clone()).collect();
-        let edit = Edit::Fields { set, remove: Vec::new() };
-        let write = Write { key: &self.key(key), edit, ttl: Ttl::Keep, condition: Condition::None };
-        let written = self.keyspace.write(&write).await?;
-        if self.name == "HMSET" {
-            return Ok(Reply::OK);
-        }
-        let Written::Made { before } = written else { return Ok(Reply::Integer(0)) };
-        let before = fields_of(before.as_ref())?;
-        Ok(count(names.iter().filter(|name| !before.contains_key(*name)).count()))
-    }
-
-    async fn remove_fields(&self, key: &Bytes, fields: &[Bytes]) -> Answer {
-        let remove = fields.iter().map(|field| field_name(field)).collect::<Answer<Vec<_>>>()?;
-        let (key, edit) = (&self.key(key), Edit::Fields { set: Vec::new(), remove: remove.clone() });
-        let write = Write { key, edit, ttl: Ttl::Keep, condition: Condition::IfPresent };
-        let Written::Made { before } = self.keyspace.write(&write).await? else {
-            return Ok(Reply::Integer(0));
-        };
-        let before = fields_of(before.as_ref())?;
-        let removed = before.keys().filter(|name| remove.contains(*name)).count();
-        if removed > 0 && removed == before.len() {
-            self.keyspace.emptied(key);
-        }
-        Ok(count(removed))
-    }
+fn value<'t>(keys: &'t mut Transaction<'_>, name: &[u8], field: &[u8]) -> Answer<Option<&'t [u8]>> {
+    Ok(keys.key(name).fields()?.and_then(|fields| fields.get(field)).map(|value| &**value))
 }
 
-fn fields_of(held: Option<&Held>) -> Answer<BTreeMap<String, pb::Value>> {
-    held.map_or_else(|| Ok(BTreeMap::new()), |held| held.content().fields().cloned())
+fn set_pairs(keys: &mut Transaction<'_>, args: Args<'_>, command: &str) -> Answer<usize> {
+    let (pairs, []) = args[2..].as_chunks() else { return wrong_count(command) };
+    keys.key(args[1]).set_fields(pairs.iter().map(|[field, value]| (*field, *value)).collect())
 }
 
-fn field_name(field: &[u8]) -> Answer<String> {
-    match std::str::from_utf8(field) {
-        Ok(name) => Ok(name.to_owned()),
-        Err(_) => error("ERR the name of a field must be UTF-8"),
+pub(super) fn hset<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(set_pairs(keys, args, "hset")?.into())
+}
+
+pub(super) fn hmset<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    set_pairs(keys, args, "hmset").map(|_| Reply::OK.into())
+}
+
+pub(super) fn hsetnx<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    if value(keys, args[1], args[2])?.is_some() {
+        return Ok(false.into());
     }
+    Ok(set_pairs(keys, args, "hsetnx")?.into())
 }
 
-fn value(held: &BTreeMap<String, pb::Value>, field: &[u8]) -> Reply {
-    std::str::from_utf8(field).ok().and_then(|name| held.get(name)).map_or(Reply::Nil, bulk)
+pub(super) fn hincrby<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let amount = integer(args[3])?;
+    let Ok(old) = value(keys, args[1], args[2])?.map_or(Ok(0), integer) else {
+        return error("ERR hash value is not an integer");
+    };
+    let Some(sum) = old.checked_add(amount) else { return error(OVERFLOW) };
+    keys.key(args[1]).set_fields([(args[2], sum.to_string().as_bytes())].into())?;
+    Ok(Reply::Integer(sum).into())
 }
 
-fn bulk(value: &pb::Value) -> Reply {
-    Reply::Bulk(bytes_of(value))
+pub(super) fn hdel<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let key = keys.key(args[1]);
+    key.fields()?;
+    Ok(key.remove(&args[2..]).into())
+}
+
+pub(super) fn hget<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(value(keys, args[1], args[2])?.into())
+}
+
+pub(super) fn hmget<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let mut values = Vec::with_capacity(args.len() - 2);
+    for field in &args[2..] {
+        let value = bulk(value(keys, args[1], field)?);
+        keys.charge(value.bytes())?;
+        values.push(value);
+    }
+    Ok(Reply::Array(values).into())
+}
+
+pub(super) fn hexists<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(value(keys, args[1], args[2])?.is_some().into())
+}
+
+pub(super) fn hstrlen<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(value(keys, args[1], args[2])?.map_or(0, <[u8]>::len).into())
+}
+
+pub(super) fn hlen<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(keys.key(args[1]).fields()?.map_or(0, Fields::len).into())
+}
+
+fn each<T>(keys: &mut Transaction<'_>, name: &[u8], item: impl Fn(&[u8], &[u8]) -> T) -> Answer<Vec<T>> {
+    Ok(keys.key(name).fields()?.into_iter().flatten().map(|(field, value)| item(field, value)).collect())
+}
+
+pub(super) fn hgetall<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(Reply::Map(each(keys, args[1], |field, value| (bulk(Some(field)), bulk(Some(value))))?).into())
+}
+
+pub(super) fn hkeys<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(Reply::Array(each(keys, args[1], |field, _| bulk(Some(field)))?).into())
+}
+
+pub(super) fn hvals<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(Reply::Array(each(keys, args[1], |_, value| bulk(Some(value)))?).into())
 }

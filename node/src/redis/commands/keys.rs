@@ -1,124 +1,126 @@
-//! Commands about keys, whatever they hold.
+//! PURE. Commands on keys of any type.
 
-use bytes::Bytes;
-
-use super::Command;
-use super::arguments::{MILLISECONDS, SECONDS, TimeForm};
-use crate::access::Role;
+use super::arguments::{TimeForm, integer, name_of, text};
+use super::{Args, Outcome};
 use crate::redis::error::{Answer, error};
-use crate::redis::keyspace::{Condition, Content, DATABASES, Edit, Held, Ttl, Write, Written, bytes_of};
+use crate::redis::keyspace::{Content, Transaction};
 use crate::redis::protocol::Reply;
 
-impl Command<'_> {
-    pub(super) async fn of_keys(&self) -> Answer {
-        match (self.name, self.parts) {
-            ("DEL" | "UNLINK", [_, ..]) => {
-                let mut deleted = 0;
-                for key in self.parts {
-                    deleted += i64::from(self.keyspace.delete(&self.key(key)).await?);
-                }
-                Ok(Reply::Integer(deleted))
-            }
-            ("EXISTS" | "TOUCH", [_, ..]) => {
-                let mut there = 0;
-                for key in self.parts {
-                    there += i64::from(self.held(key).await?.is_some());
-                }
-                Ok(Reply::Integer(there))
-            }
-            ("EXPIRE", [key, time]) => self.expire(key, SECONDS, time).await,
-            ("PEXPIRE", [key, time]) => self.expire(key, MILLISECONDS, time).await,
-            ("EXPIREAT", [key, time]) => {
-                self.expire(key, TimeForm { is_from_now: false, ..SECONDS }, time).await
-            }
-            ("PEXPIREAT", [key, time]) => {
-                self.expire(key, TimeForm { is_from_now: false, ..MILLISECONDS }, time).await
-            }
-            ("EXPIRE" | "PEXPIRE" | "EXPIREAT" | "PEXPIREAT", [_, _, _, ..]) => {
-                error("ERR NX, XX, GT and LT are not supported here")
-            }
-            ("PERSIST", [key]) => {
-                Ok(Reply::Integer(self.keyspace.expire(&self.key(key), u64::MAX).await?.into()))
-            }
-            ("TTL", [key]) => self.ttl(key, 1_000).await,
-            ("PTTL", [key]) => self.ttl(key, 1).await,
-            ("TYPE", [key]) => Ok(Reply::word(match self.held(key).await?.as_ref().map(Held::content) {
-                None => "none",
-                Some(Content::Hash(_)) => "hash",
-                Some(Content::Set(_)) => "set",
-                Some(_) => "string",
-            })),
-            ("FLUSHDB", _) => {
-                self.keyspace.flush(&[self.database]).await?;
-                Ok(Reply::OK)
-            }
-            ("FLUSHALL", _) => {
-                let all: Vec<u32> = (0..DATABASES).collect();
-                for database in &all {
-                    self.keyspace.caller().admit(
-                        self.name,
-                        Role::Admin,
-                        self.keyspace.namespace(*database),
-                    )?;
-                }
-                self.keyspace.flush(&all).await?;
-                Ok(Reply::OK)
-            }
-            ("RENAME", [from, to]) => self.rename(from, to).await,
-            _ => self.wrong_count(),
-        }
-    }
+pub(super) fn del<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(args[1..].iter().filter(|name| keys.key(name).delete()).count().into())
+}
 
-    async fn held(&self, key: &Bytes) -> Answer<Option<Held>> {
-        self.keyspace.held(&self.key(key)).await
-    }
+pub(super) fn exists<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(args[1..].iter().filter(|name| keys.key(name).exists()).count().into())
+}
 
-    async fn expire(&self, key: &Bytes, form: TimeForm, time: &[u8]) -> Answer {
-        let timeout_ms = u64::try_from(form.read(time, self.keyspace.now_ms())?).unwrap_or(0);
-        let key = self.key(key);
-        let is_there = match timeout_ms {
-            // As Redis does with a time that has passed.
-            0 => self.keyspace.delete(&key).await?,
-            _ => self.keyspace.expire(&key, timeout_ms).await?,
+pub(super) fn type_name<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(Reply::word(keys.key(args[1]).content().map_or("none", Content::type_name)).into())
+}
+
+fn set_expiry<'t>(keys: &mut Transaction<'_>, args: Args<'_>, form: TimeForm, command: &str) -> Outcome<'t> {
+    const FLAGS: [&str; 4] = ["NX", "XX", "GT", "LT"];
+    let mut flags = [false; 4];
+    for option in &args[3..] {
+        let Some(index) = FLAGS.iter().position(|flag| *flag == name_of(option)) else {
+            return error(format!("ERR Unsupported option {}", text(option)));
         };
-        Ok(Reply::Integer(is_there.into()))
+        flags[index] = true;
     }
+    let [nx, xx, gt, lt] = flags;
+    if nx && (xx || gt || lt) {
+        return error("ERR NX and XX, GT or LT options at the same time are not compatible");
+    }
+    if gt && lt {
+        return error("ERR GT and LT options at the same time are not compatible");
+    }
+    let now_ms = keys.now_ms();
+    let at_ms = u64::try_from(form.at_ms(integer(args[2])?, now_ms, command)?).unwrap_or(0);
+    let key = keys.key(args[1]);
+    let is_excluded = match key.ends_at_ms() {
+        Some(old_ms) => nx || gt && at_ms <= old_ms || lt && at_ms >= old_ms,
+        None => xx || gt,
+    };
+    if !key.exists() || is_excluded {
+        return Ok(false.into());
+    }
+    if at_ms <= now_ms {
+        key.delete();
+    } else {
+        key.set_expiry(Some(at_ms));
+    }
+    Ok(true.into())
+}
 
-    async fn ttl(&self, key: &Bytes, unit_ms: u64) -> Answer {
-        let Some(held) = self.held(key).await? else { return Ok(Reply::Integer(-2)) };
-        let left = (held.ttl_ms() + unit_ms / 2) / unit_ms;
-        Ok(Reply::Integer(i64::try_from(left).unwrap_or(i64::MAX)))
-    }
+pub(super) fn expire<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    set_expiry(keys, args, TimeForm::Ex, "expire")
+}
 
-    /// Ends one key and gives its content to another, as a login does that changes a session's id.
-    async fn rename(&self, from: &Bytes, to: &Bytes) -> Answer {
-        let Some(held) = self.held(from).await? else { return error("ERR no such key") };
-        if from == to {
-            return Ok(Reply::OK);
-        }
-        let (from, to) = (self.key(from), self.key(to));
-        let content = held.content();
-        let edit = match content.value() {
-            Some(value) => Edit::Value(value),
-            None if matches!(content, Content::Set(_)) => {
-                self.keyspace.end(&to).await?;
-                Edit::Members { add: content.members()?.to_vec(), remove: Vec::new() }
-            }
-            None => {
-                self.keyspace.end(&to).await?;
-                let fields = content.fields()?.iter();
-                let set: Vec<(String, Bytes)> =
-                    fields.map(|(name, value)| (name.clone(), bytes_of(value))).collect();
-                Edit::Fields { set, remove: Vec::new() }
-            }
-        };
-        let (ttl, condition) = (Ttl::Ms(held.ttl_ms().max(1)), Condition::None);
-        let written = self.keyspace.write(&Write { key: &to, edit, ttl, condition }).await?;
-        if !matches!(written, Written::Made { .. }) {
-            return error("ERR the new key has ended and cannot be used again");
-        }
-        // No deletion: the content lives on.
-        self.keyspace.end(&from).await?;
-        Ok(Reply::OK)
+pub(super) fn pexpire<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    set_expiry(keys, args, TimeForm::Px, "pexpire")
+}
+
+pub(super) fn expireat<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    set_expiry(keys, args, TimeForm::ExAt, "expireat")
+}
+
+pub(super) fn pexpireat<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    set_expiry(keys, args, TimeForm::PxAt, "pexpireat")
+}
+
+pub(super) fn persist<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let key = keys.key(args[1]);
+    let has_ttl = key.exists() && key.ends_at_ms().is_some();
+    if has_ttl {
+        key.set_expiry(None);
     }
+    Ok(has_ttl.into())
+}
+
+/// The end of a key after `since_ms`, rounded to a unit; -1 without a TTL, and -2 without the key.
+fn end<'t>(keys: &mut Transaction<'_>, name: &[u8], since_ms: u64, unit_ms: u64) -> Outcome<'t> {
+    let key = keys.key(name);
+    let rounded = |at_ms: u64| {
+        i64::try_from(at_ms.saturating_sub(since_ms).saturating_add(unit_ms / 2) / unit_ms)
+            .unwrap_or(i64::MAX)
+    };
+    Ok(Reply::Integer(if key.exists() { key.ends_at_ms().map_or(-1, rounded) } else { -2 }).into())
+}
+
+pub(super) fn ttl<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    end(keys, args[1], keys.now_ms(), 1_000)
+}
+
+pub(super) fn pttl<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    end(keys, args[1], keys.now_ms(), 1)
+}
+
+pub(super) fn expiretime<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    end(keys, args[1], 0, 1_000)
+}
+
+pub(super) fn pexpiretime<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    end(keys, args[1], 0, 1)
+}
+
+/// Returns whether the content was moved.
+fn move_key(keys: &mut Transaction<'_>, from: &[u8], to: &[u8], overwrites: bool) -> Answer<bool> {
+    if !keys.key(from).exists() {
+        return error("ERR no such key");
+    }
+    if from == to || !overwrites && keys.key(to).exists() {
+        return Ok(false);
+    }
+    if let Some((content, expires_at_ms)) = keys.key(from).move_out() {
+        keys.key(to).move_in(content, expires_at_ms);
+    }
+    Ok(true)
+}
+
+pub(super) fn rename<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    move_key(keys, args[1], args[2], true).map(|_| Reply::OK.into())
+}
+
+pub(super) fn renamenx<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(move_key(keys, args[1], args[2], false)?.into())
 }

@@ -1,52 +1,56 @@
 //! Commands about the connection and the server, most of them sent by clients when they connect.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
-use super::arguments::{integer, name_of, text};
+use super::arguments::{integer, name_of, text, wrong_count};
+use crate::redis::client::DATABASES;
 use crate::redis::connection::Connection;
 use crate::redis::error::{Answer, SYNTAX, error};
-use crate::redis::keyspace::DATABASES;
 use crate::redis::protocol::{Reply, Version};
 
 /// The version of Redis whose commands these are: clients choose by it.
-const REDIS_VERSION: &str = "7.0.0";
+pub(super) const REDIS_VERSION: &str = "7.0.0";
 
 /// The setting for events of keys.
 const EVENTS: &str = "NOTIFY-KEYSPACE-EVENTS";
 
 impl Connection {
-    /// The answer to a command about the connection or the server. None: it is about keys.
-    pub(super) fn of_connection(&mut self, name: &str, parts: &[Bytes]) -> Option<Answer> {
-        Some(match (name, parts) {
-            ("PING", []) => Ok(Reply::word("PONG")),
-            ("PING" | "ECHO", [message]) => Ok(Reply::Bulk(message.clone())),
-            ("QUIT", _) => {
+    /// `parts` are the arguments, whose number the table has checked.
+    pub(in crate::redis) fn of_connection(&mut self, name: &str, parts: &[Bytes]) -> Answer {
+        match (name, parts) {
+            ("quit", _) => {
                 self.is_over = true;
                 Ok(Reply::OK)
             }
-            ("RESET", []) => {
+            ("reset", _) => {
                 self.reset();
                 Ok(Reply::word("RESET"))
             }
-            ("AUTH", [password]) => self.log_in(b"default", password),
-            ("AUTH", [user, password]) => self.log_in(user, password),
-            ("HELLO", _) => self.hello(parts),
-            ("SELECT", [database]) => self.select(database),
-            ("CLIENT", [action, rest @ ..]) => self.client(&name_of(action), rest),
-            ("INFO", _) => Ok(Reply::Text(info())),
-            ("COMMAND", [action, ..]) if name_of(action) != "DOCS" => error(unknown("COMMAND", action)),
-            ("COMMAND", _) => Ok(Reply::Array(Vec::new())),
-            ("CONFIG", [action, names @ ..]) if name_of(action) == "GET" => Ok(settings(names)),
-            // Who listens is told whatever is set.
-            ("CONFIG", [action, name, _]) if name_of(action) == "SET" && name_of(name) == EVENTS => {
+            ("unwatch", _) => {
+                self.multi.unwatch();
                 Ok(Reply::OK)
             }
-            ("CONFIG", [action, ..]) => error(unknown("CONFIG", action)),
-            ("PING" | "ECHO" | "AUTH" | "SELECT" | "CLIENT" | "CONFIG", _) => {
-                error(format!("ERR wrong number of arguments for '{}' command", name.to_lowercase()))
+            ("auth", [password]) => self.log_in(b"default", password),
+            ("auth", [user, password]) => self.log_in(user, password),
+            ("hello", _) => self.hello(parts),
+            ("select", [database]) => self.select(database),
+            ("role", _) => {
+                Ok(Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), Reply::Array(Vec::new())]))
             }
-            _ => return None,
-        })
+            ("client", [action, rest @ ..]) => self.client(&name_of(action), rest),
+            ("command", [action, ..]) if name_of(action) != "DOCS" => error(unknown("COMMAND", action)),
+            ("command", _) => Ok(Reply::Array(Vec::new())),
+            ("config", [action, names @ ..]) if name_of(action) == "GET" => Ok(settings(names)),
+            // Subscribers get the events whatever is set.
+            ("config", [action, name, _]) if name_of(action) == "SET" && name_of(name) == EVENTS => {
+                Ok(Reply::OK)
+            }
+            ("config", [action, ..]) => error(unknown("CONFIG", action)),
+            _ => stateless(name, parts, self.client.shared.env.clock.wall_ms())
+                .unwrap_or_else(|| error(SYNTAX)),
+        }
     }
 
     /// `HELLO [version [AUTH user password] [SETNAME name]]`
@@ -93,7 +97,7 @@ impl Connection {
     fn select(&mut self, database: &[u8]) -> Answer {
         match u32::try_from(integer(database)?) {
             Ok(database) if database < DATABASES => {
-                self.database = database;
+                self.client = Arc::new(self.client.in_database(database));
                 Ok(Reply::OK)
             }
             _ => error("ERR DB index is out of range"),
@@ -132,10 +136,16 @@ fn unknown(command: &str, action: &[u8]) -> String {
     format!("ERR unknown subcommand '{}' of {command}", text(action))
 }
 
-/// What clients look for before they send commands.
-fn info() -> String {
-    format!(
-        "# Server\r\nredis_version:{REDIS_VERSION}\r\nredis_mode:standalone\r\nserver_name:sojourn\r\n\
-         # Persistence\r\nloading:0\r\n# Replication\r\nrole:master\r\nconnected_slaves:0\r\n"
-    )
+/// The commands that need no connection, so that scripts may call them too.
+pub(super) fn stateless(name: &str, parts: &[Bytes], now_ms: u64) -> Option<Answer> {
+    Some(match (name, parts) {
+        ("ping", []) => Ok(Reply::word("PONG")),
+        ("ping" | "echo", [message]) => Ok(Reply::Bulk(message.clone())),
+        ("ping", _) => wrong_count(name),
+        ("time", _) => {
+            let time = [now_ms / 1_000, now_ms % 1_000 * 1_000];
+            Ok(Reply::Array(time.map(|part| Reply::bulk(part.to_string())).into()))
+        }
+        _ => return None,
+    })
 }

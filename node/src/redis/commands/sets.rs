@@ -1,65 +1,34 @@
-//! Commands about sets.
+//! PURE. Commands on sets.
 
-use std::collections::BTreeSet;
-
-use bytes::Bytes;
-
-use super::Command;
-use super::arguments::count;
-use crate::redis::error::Answer;
-use crate::redis::keyspace::{Condition, Edit, Held, Ttl, Write, Written, notes_ends};
+use super::{Args, Outcome};
+use crate::redis::keyspace::{Members, Transaction};
 use crate::redis::protocol::Reply;
 
-impl Command<'_> {
-    pub(super) async fn of_sets(&self) -> Answer {
-        match (self.name, self.parts) {
-            ("SADD" | "SREM", [key, members @ ..]) if !members.is_empty() && notes_ends(key, members) => {
-                Ok(count(distinct(members).len()))
-            }
-            ("SADD", [key, members @ ..]) if !members.is_empty() => {
-                let edit = Edit::Members { add: distinct(members), remove: Vec::new() };
-                let before = self.change_members(key, edit, Condition::None).await?;
-                Ok(count(distinct(members).iter().filter(|member| !before.contains(*member)).count()))
-            }
-            ("SREM", [key, members @ ..]) if !members.is_empty() => {
-                let edit = Edit::Members { add: Vec::new(), remove: distinct(members) };
-                let before = self.change_members(key, edit, Condition::IfPresent).await?;
-                let removed = distinct(members).iter().filter(|member| before.contains(*member)).count();
-                if removed > 0 && removed == before.len() {
-                    self.keyspace.emptied(&self.key(key));
-                }
-                Ok(count(removed))
-            }
-            ("SMEMBERS", [key]) => {
-                Ok(Reply::Set(self.members(key).await?.into_iter().map(Reply::Bulk).collect()))
-            }
-            ("SISMEMBER", [key, member]) => {
-                Ok(Reply::Integer(self.members(key).await?.contains(member).into()))
-            }
-            ("SCARD", [key]) => Ok(count(self.members(key).await?.len())),
-            _ => self.wrong_count(),
-        }
-    }
-
-    async fn members(&self, key: &Bytes) -> Answer<Vec<Bytes>> {
-        members_of(self.keyspace.read(&self.key(key)).await?.as_ref())
-    }
-
-    /// Gives the members that there were.
-    async fn change_members(&self, key: &Bytes, edit: Edit, condition: Condition) -> Answer<Vec<Bytes>> {
-        let write = Write { key: &self.key(key), edit, ttl: Ttl::Keep, condition };
-        match self.keyspace.write(&write).await? {
-            Written::Made { before } => members_of(before.as_ref()),
-            Written::Unmet { .. } | Written::Late => Ok(Vec::new()),
-        }
-    }
+pub(super) fn sadd<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(keys.key(args[1]).add_members(&args[2..])?.into())
 }
 
-fn members_of(held: Option<&Held>) -> Answer<Vec<Bytes>> {
-    held.map_or_else(|| Ok(Vec::new()), |held| Ok(held.content().members()?.to_vec()))
+pub(super) fn srem<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let key = keys.key(args[1]);
+    key.members()?;
+    Ok(key.remove(&args[2..]).into())
 }
 
-/// A member may be named twice.
-fn distinct(members: &[Bytes]) -> Vec<Bytes> {
-    members.iter().cloned().collect::<BTreeSet<_>>().into_iter().collect()
+pub(super) fn smembers<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(Reply::Set(keys.key(args[1]).members()?.into_iter().flatten().cloned().map(Reply::Bulk).collect())
+        .into())
+}
+
+pub(super) fn sismember<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(keys.key(args[1]).members()?.is_some_and(|members| members.contains(args[2])).into())
+}
+
+pub(super) fn smismember<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let members = keys.key(args[1]).members()?;
+    let is_member = |member: &&[u8]| Reply::Integer(members.is_some_and(|all| all.contains(*member)).into());
+    Ok(Reply::Array(args[2..].iter().map(is_member).collect()).into())
+}
+
+pub(super) fn scard<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(keys.key(args[1]).members()?.map_or(0, Members::len).into())
 }

@@ -1,187 +1,175 @@
-//! Commands about strings.
+//! PURE. Commands on strings. The table has checked the number of arguments, and `args[0]` is the command's name.
 
-use bytes::Bytes;
-use futures::future::join_all;
-
-use super::Command;
-use super::arguments::{MILLISECONDS, Options, SECONDS, count, integer, timeout};
-use crate::redis::error::{Answer, SYNTAX, WRONG_TYPE, error};
-use crate::redis::keyspace::{Condition, Edit, Held, Ttl, Write, Written};
+use super::arguments::{Options, TimeForm, integer, wrong_count};
+use super::{Args, Outcome, Output, bulk};
+use crate::redis::error::{Answer, error};
+use crate::redis::keyspace::Transaction;
 use crate::redis::protocol::Reply;
 
-/// How often a number is read again because others have changed it.
-const ATTEMPTS_MAX: u32 = 64;
-/// Values in one reply, which is made whole before it is sent.
-const VALUES_MAX: usize = 1_024;
-/// Keys that are read at the same time: another region may have to be asked for each.
-const VALUES_AT_ONCE: usize = 64;
+pub(super) const OVERFLOW: &str = "ERR increment or decrement would overflow";
 
-impl Command<'_> {
-    pub(super) async fn of_strings(&self) -> Answer {
-        match (self.name, self.parts) {
-            ("GET", [key]) => self.get(key).await,
-            ("SET", [key, value, options @ ..]) => self.set_with(key, value, options).await,
-            ("SETEX" | "PSETEX", [key, time, value]) => {
-                let form = if self.name == "SETEX" { SECONDS } else { MILLISECONDS };
-                let ttl = timeout(self.name, form, time, self.keyspace.now_ms())?;
-                self.set(key, value, ttl, Condition::None).await.map(|written| (&written).into())
-            }
-            ("SETNX", [key, value]) => {
-                let written = self.set(key, value, Ttl::Longest, Condition::IfAbsent).await?;
-                Ok(Reply::Integer(matches!(written, Written::Made { .. }).into()))
-            }
-            ("GETSET", [key, value]) => old_value(self.set(key, value, Ttl::Longest, Condition::None).await?),
-            ("GETDEL", [key]) => {
-                let value = self.get(key).await?;
-                self.keyspace.delete(&self.key(key)).await?;
-                Ok(value)
-            }
-            ("GETEX", [key, options @ ..]) => {
-                let options = Options::read(self.name, options, self.keyspace.now_ms())?;
-                let value = self.get(key).await?;
-                match options.ttl {
-                    Some(Ttl::Ms(timeout_ms)) => self.keyspace.expire(&self.key(key), timeout_ms).await?,
-                    Some(Ttl::Longest) => self.keyspace.expire(&self.key(key), u64::MAX).await?,
-                    Some(Ttl::Keep) | None => false,
-                };
-                Ok(value)
-            }
-            ("MGET", [_, ..]) if self.parts.len() > VALUES_MAX => {
-                error(format!("ERR MGET gives at most {VALUES_MAX} values"))
-            }
-            ("MGET", [_, ..]) => {
-                let mut values = Vec::with_capacity(self.parts.len());
-                for keys in self.parts.chunks(VALUES_AT_ONCE) {
-                    let reads: Vec<_> = keys.iter().map(|key| self.get(key)).collect();
-                    // A hash has no value here, and is no error.
-                    values.extend(join_all(reads).await.into_iter().map(|value| value.unwrap_or(Reply::Nil)));
-                }
-                Ok(Reply::Array(values))
-            }
-            ("MSET", [_, _, ..]) if self.parts.len().is_multiple_of(2) => {
-                for pair in self.parts.chunks_exact(2) {
-                    self.set(&pair[0], &pair[1], Ttl::Longest, Condition::None).await?;
-                }
-                Ok(Reply::OK)
-            }
-            ("MSETNX", [_, _, ..]) if self.parts.len().is_multiple_of(2) => {
-                for pair in self.parts.chunks_exact(2) {
-                    if self.keyspace.held(&self.key(&pair[0])).await?.is_some() {
-                        return Ok(Reply::Integer(0));
-                    }
-                }
-                for pair in self.parts.chunks_exact(2) {
-                    self.set(&pair[0], &pair[1], Ttl::Longest, Condition::None).await?;
-                }
-                Ok(Reply::Integer(1))
-            }
-            ("APPEND", [key, more]) => {
-                let held = self.get(key).await?;
-                let before = if let Reply::Bulk(value) = &held { &**value } else { &[] };
-                let (value, length) = (Bytes::from([before, more].concat()), before.len() + more.len());
-                let ttl = if held == Reply::Nil { Ttl::Longest } else { Ttl::Keep };
-                self.set(key, &value, ttl, Condition::None).await?;
-                Ok(count(length))
-            }
-            ("INCR", [key]) => self.add(key, 1).await,
-            ("DECR", [key]) => self.add(key, -1).await,
-            ("INCRBY", [key, amount]) => self.add(key, integer(amount)?).await,
-            ("DECRBY", [key, amount]) => self.add(key, integer(amount)?.saturating_neg()).await,
-            ("GETRANGE", [key, first, last]) => {
-                let (first, last) = (integer(first)?, integer(last)?);
-                let Reply::Bulk(value) = self.get(key).await? else { return Ok(Reply::bulk("")) };
-                Ok(Reply::Bulk(range(&value, first, last)))
-            }
-            ("STRLEN", [key]) => match self.get(key).await? {
-                Reply::Bulk(value) => Ok(count(value.len())),
-                _ => Ok(Reply::Integer(0)),
-            },
-            _ => self.wrong_count(),
-        }
-    }
-
-    async fn get(&self, key: &Bytes) -> Answer {
-        value_of(self.keyspace.read(&self.key(key)).await?.as_ref())
-    }
-
-    async fn add(&self, key: &Bytes, amount: i64) -> Answer {
-        for _ in 0..ATTEMPTS_MAX {
-            let held = self.get(key).await?;
-            let before = if let Reply::Bulk(value) = &held { integer(value)? } else { 0 };
-            let Some(after) = before.checked_add(amount) else {
-                return error("ERR increment or decrement would overflow");
-            };
-            let value = Bytes::from(after.to_string());
-            let (edit, ttl, condition) = match held {
-                Reply::Bulk(held) => (Edit::Replace { held, value }, Ttl::Keep, Condition::IfPresent),
-                _ => (Edit::Value(value), Ttl::Longest, Condition::IfAbsent),
-            };
-            let write = Write { key: &self.key(key), edit, ttl, condition };
-            if let Written::Made { .. } = self.keyspace.write(&write).await? {
-                return Ok(Reply::Integer(after));
-            }
-        }
-        error("TRYAGAIN other requests change this key all the time")
-    }
-
-    async fn set_with(&self, key: &Bytes, value: &Bytes, options: &[Bytes]) -> Answer {
-        let options = Options::read(self.name, options, self.keyspace.now_ms())?;
-        if options.returns_old && options.condition == Condition::IfAbsent {
-            return error(SYNTAX);
-        }
-        let ttl = options.ttl.unwrap_or(Ttl::Longest);
-        let written = self.set(key, value, ttl, options.condition).await?;
-        if options.returns_old { old_value(written) } else { Ok((&written).into()) }
-    }
-
-    async fn set(&self, key: &Bytes, value: &Bytes, ttl: Ttl, condition: Condition) -> Answer<Written> {
-        let (key, edit) = (&self.key(key), Edit::Value(value.clone()));
-        self.keyspace.write(&Write { key, edit, ttl, condition }).await
-    }
+pub(super) fn get<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(keys.key(args[1]).string()?.into())
 }
 
-fn value_of(held: Option<&Held>) -> Answer {
-    let Some(held) = held else { return Ok(Reply::Nil) };
-    held.content().value().map_or_else(|| error(WRONG_TYPE), |value| Ok(Reply::Bulk(value)))
+pub(super) fn set<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let options = Options::parse(&args[3..], true)?;
+    let expiry_ms = options.expiry_ms(keys.now_ms(), "set")?;
+    let key = keys.key(args[1]);
+    let old = options.returns_old.then(|| key.string().map(bulk)).transpose()?;
+    if options.must_exist.is_some_and(|must_exist| must_exist != key.exists()) {
+        return Ok(old.unwrap_or(Reply::Nil).into());
+    }
+    key.set_string(args[2].to_vec())?;
+    if !options.has_ttl_flag {
+        key.set_expiry(expiry_ms);
+    }
+    Ok(old.unwrap_or(Reply::OK).into())
 }
 
-/// From the first byte to the last one that is wanted; less than 0 counts from the end.
-fn range(value: &Bytes, first: i64, last: i64) -> Bytes {
-    let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
-    let place = |at: i64| if at < 0 { at.saturating_add(length).max(0) } else { at.min(length) };
-    let (first, end) = (place(first), place(last).saturating_add(1).min(length));
-    let is_before = last < 0 && last.saturating_add(length) < 0;
-    match (usize::try_from(first), usize::try_from(end)) {
-        (Ok(first), Ok(end)) if first < end && !is_before => value.slice(first..end),
-        _ => Bytes::new(),
-    }
+fn replace(keys: &mut Transaction<'_>, name: &[u8], value: &[u8], expiry_ms: Option<u64>) -> Answer<()> {
+    let key = keys.key(name);
+    key.set_string(value.to_vec())?;
+    key.set_expiry(expiry_ms);
+    Ok(())
 }
 
-/// What was there before a write.
-fn old_value(written: Written) -> Answer {
-    match written {
-        Written::Made { before: held } | Written::Unmet { held } => value_of(held.as_ref()),
-        Written::Late => Ok(Reply::Nil),
-    }
+pub(super) fn setex<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let expiry_ms = TimeForm::Ex.parse_positive(args[2], keys.now_ms(), "setex")?;
+    replace(keys, args[1], args[3], Some(expiry_ms)).map(|()| Reply::OK.into())
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+pub(super) fn psetex<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let expiry_ms = TimeForm::Px.parse_positive(args[2], keys.now_ms(), "psetex")?;
+    replace(keys, args[1], args[3], Some(expiry_ms)).map(|()| Reply::OK.into())
+}
 
-    #[test]
-    fn a_range_is_as_redis_gives_it() {
-        let value = Bytes::from_static(b"This is a string");
-        for (first, last, expected) in [
-            (0, 3, "This"),
-            (-3, -1, "ing"),
-            (0, -1, "This is a string"),
-            (10, 100, "string"),
-            (5, 3, ""),
-            (0, -99, ""),
-        ] {
-            assert_eq!(range(&value, first, last), expected, "{first} {last}");
-        }
-        assert_eq!(range(&Bytes::new(), i64::MIN, i64::MAX), "");
+pub(super) fn setnx<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    if keys.key(args[1]).exists() {
+        return Ok(false.into());
     }
+    replace(keys, args[1], args[2], None).map(|()| true.into())
+}
+
+pub(super) fn getset<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let old = bulk(keys.key(args[1]).string()?);
+    replace(keys, args[1], args[2], None).map(|()| old.into())
+}
+
+pub(super) fn getdel<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let key = keys.key(args[1]);
+    let old = bulk(key.string()?);
+    key.delete();
+    Ok(old.into())
+}
+
+pub(super) fn getex<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let options = Options::parse(&args[2..], false)?;
+    let now_ms = keys.now_ms();
+    let key = keys.key(args[1]);
+    let Some(value) = key.string()? else { return Ok(Reply::Nil.into()) };
+    let value = bulk(Some(value));
+    match options.expiry_ms(now_ms, "getex")? {
+        Some(at_ms) if at_ms <= now_ms => drop(key.delete()),
+        Some(at_ms) => key.set_expiry(Some(at_ms)),
+        None if options.has_ttl_flag && key.ends_at_ms().is_some() => key.set_expiry(None),
+        None => {}
+    }
+    Ok(value.into())
+}
+
+pub(super) fn mget<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let mut values = Vec::with_capacity(args.len() - 1);
+    for name in &args[1..] {
+        // Another type has no value here, and is no error.
+        let value = bulk(keys.key(name).string().unwrap_or(None));
+        keys.charge(value.bytes())?;
+        values.push(value);
+    }
+    Ok(Reply::Array(values).into())
+}
+
+fn set_all(keys: &mut Transaction<'_>, pairs: &[[&[u8]; 2]]) -> Answer<()> {
+    pairs.iter().try_for_each(|[name, value]| keys.key(name).check_string(value.len()))?;
+    pairs.iter().try_for_each(|[name, value]| replace(keys, name, value, None))
+}
+
+pub(super) fn mset<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let (pairs, []) = args[1..].as_chunks() else { return wrong_count("mset") };
+    set_all(keys, pairs).map(|()| Reply::OK.into())
+}
+
+pub(super) fn msetnx<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let (pairs, []) = args[1..].as_chunks() else { return wrong_count("msetnx") };
+    if pairs.iter().any(|[name, _]| keys.key(name).exists()) {
+        return Ok(false.into());
+    }
+    set_all(keys, pairs).map(|()| true.into())
+}
+
+pub(super) fn strlen<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(keys.key(args[1]).string()?.map_or(0, <[u8]>::len).into())
+}
+
+pub(super) fn append<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let key = keys.key(args[1]);
+    let value = [key.string()?.unwrap_or_default(), args[2]].concat();
+    let length = value.len();
+    key.set_string(value).map(|()| length.into())
+}
+
+pub(super) fn getrange<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let first = integer(args[2])?;
+    let last = integer(args[3])?;
+    let value = keys.key(args[1]).string()?.unwrap_or_default();
+    if first < 0 && last < 0 && first > last {
+        return Ok(Output::Value(&[]));
+    }
+    // A negative index counts from the end.
+    let place = |index: i64| {
+        let distance = usize::try_from(index.unsigned_abs()).unwrap_or(usize::MAX);
+        if index < 0 { value.len().saturating_sub(distance) } else { distance }
+    };
+    let end = place(last).saturating_add(1).min(value.len());
+    Ok(Output::Value(value.get(place(first)..end).unwrap_or_default()))
+}
+
+pub(super) fn setrange<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let Ok(offset) = usize::try_from(integer(args[2])?) else { return error("ERR offset is out of range") };
+    let key = keys.key(args[1]);
+    let old = key.string()?.unwrap_or_default();
+    if args[3].is_empty() {
+        return Ok(old.len().into());
+    }
+    let end = offset.saturating_add(args[3].len());
+    key.check_string(end)?;
+    let mut value = old.to_vec();
+    value.resize(end.max(value.len()), 0);
+    value[offset..end].copy_from_slice(args[3]);
+    let length = value.len();
+    key.set_string(value).map(|()| length.into())
+}
+
+fn add<'t>(keys: &mut Transaction<'_>, name: &[u8], amount: i64) -> Outcome<'t> {
+    let key = keys.key(name);
+    let old = key.string()?.map_or(Ok(0), integer)?;
+    let Some(sum) = old.checked_add(amount) else { return error(OVERFLOW) };
+    key.set_string(sum.to_string().into_bytes()).map(|()| Reply::Integer(sum).into())
+}
+
+pub(super) fn incr<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    add(keys, args[1], 1)
+}
+
+pub(super) fn decr<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    add(keys, args[1], -1)
+}
+
+pub(super) fn incrby<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    add(keys, args[1], integer(args[2])?)
+}
+
+pub(super) fn decrby<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let Some(amount) = integer(args[2])?.checked_neg() else { return error("ERR decrement would overflow") };
+    add(keys, args[1], amount)
 }

@@ -27,6 +27,8 @@ pub(in crate::redis) enum Reply {
     Bulk(Bytes),
     /// Nothing, where there could be a value.
     Nil,
+    /// Nothing, where there could be an array: the reply to an aborted `EXEC`.
+    NilArray,
     /// Some replies in order.
     Array(Vec<Reply>),
     /// Names with values: an array of both in turn to a client that speaks RESP2.
@@ -52,6 +54,17 @@ impl Reply {
         Self::Bulk(text.into())
     }
 
+    /// About how much memory its values take.
+    pub(in crate::redis) fn bytes(&self) -> usize {
+        let content = match self {
+            Self::Bulk(bytes) => bytes.len(),
+            Self::Array(items) | Self::Set(items) | Self::Push(items) => items.iter().map(Self::bytes).sum(),
+            Self::Map(entries) => entries.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
+            _ => 0,
+        };
+        size_of::<Self>() + content
+    }
+
     /// Appends bytes as [`Self::Bulk`] does.
     pub(in crate::redis) fn write_bulk(bytes: &[u8], out: &mut Vec<u8>) {
         put_bulk(out, b'$', bytes);
@@ -66,8 +79,9 @@ impl Reply {
             Self::Error(message) => put_line(out, b'-', message.replace(['\r', '\n'], " ").as_bytes()),
             Self::Integer(number) => put_number(out, b':', *number),
             Self::Bulk(bytes) => Self::write_bulk(bytes, out),
-            Self::Nil if version == Version::Three => out.put_slice(b"_\r\n"),
+            Self::Nil | Self::NilArray if version == Version::Three => out.put_slice(b"_\r\n"),
             Self::Nil => out.put_slice(b"$-1\r\n"),
+            Self::NilArray => out.put_slice(b"*-1\r\n"),
             Self::Array(items) => put_items(out, b'*', items, version),
             Self::Set(items) => {
                 put_items(out, if version == Version::Three { b'~' } else { b'*' }, items, version)

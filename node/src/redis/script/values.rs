@@ -1,117 +1,122 @@
-//! PURE. Replies as values of Lua, and back, as Redis turns them.
+//! PURE. Conversions between replies and Lua values, by the RESP2 rules of Redis.
 
 use bytes::Bytes;
 use mlua::{Lua, Table, Value};
 
+use super::MEMORY_BYTES_MAX;
+use super::number::{format_general, truncate};
 use crate::redis::protocol::Reply;
 
-/// Arrays in arrays; deeper ones are cut, since a table may contain itself.
-const DEPTH_MAX: u32 = 16;
+/// Nesting limit of a script's reply. A table may contain itself.
+const DEPTH_MAX: usize = 64;
+/// Significant digits that preserve every `f64`.
+const EXACT_DIGITS: usize = 17;
 
-/// A part of a command that a script calls. None: it is neither text nor a number.
-pub(super) fn part(value: &Value) -> Option<Bytes> {
+/// Converts an argument of `redis.call`. Returns `None` unless it is a string or a number.
+pub(super) fn command_argument(value: &Value) -> Option<Vec<u8>> {
     match value {
-        Value::String(text) => Some(Bytes::copy_from_slice(&text.as_bytes())),
-        Value::Integer(number) => Some(number.to_string().into()),
-        Value::Number(number) => Some(number.to_string().into()),
+        Value::String(text) => Some(text.as_bytes().to_vec()),
+        other => Some(format_general(as_number(other)?, EXACT_DIGITS).into_bytes()),
+    }
+}
+
+/// Lua 5.1 has one number type, which mlua splits in two.
+pub(super) fn as_number(value: &Value) -> Option<f64> {
+    match value {
+        Value::Integer(number) => Some(*number as f64),
+        Value::Number(number) => Some(*number),
         _ => None,
     }
 }
 
 pub(super) fn to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
-    let named = |name: &str, text: &str| -> mlua::Result<Value> {
-        let table = lua.create_table()?;
-        table.raw_set(name, text)?;
+    let sequence = |items: &mut dyn Iterator<Item = &Reply>| {
+        let table = lua.create_table_with_capacity(items.size_hint().0, 0)?;
+        for item in items {
+            table.raw_push(to_lua(lua, item)?)?;
+        }
         Ok(Value::Table(table))
     };
-    let string = |bytes: &[u8]| Ok(Value::String(lua.create_string(bytes)?));
-    let sequence = |items: &mut dyn Iterator<Item = &Reply>| {
-        let items = items.map(|item| to_lua(lua, item)).collect::<mlua::Result<Vec<_>>>()?;
-        Ok(Value::Table(lua.create_sequence_from(items)?))
-    };
     match reply {
-        Reply::Word(word) => named("ok", word),
-        Reply::Error(message) => named("err", message),
+        Reply::Word(word) => lua.create_table_from([("ok", word.as_ref())]).map(Value::Table),
+        Reply::Error(message) => lua.create_table_from([("err", message.as_str())]).map(Value::Table),
         Reply::Integer(number) => Ok(Value::Number(*number as f64)),
-        Reply::Bulk(bytes) => string(bytes),
-        Reply::Text(text) => string(text.as_bytes()),
-        // So that a table with an absent value has no end there.
-        Reply::Nil => Ok(Value::Boolean(false)),
+        Reply::Bulk(bytes) => lua.create_string(bytes).map(Value::String),
+        Reply::Text(text) => lua.create_string(text).map(Value::String),
+        // A Lua `nil` would end the array that contains it.
+        Reply::Nil | Reply::NilArray => Ok(Value::Boolean(false)),
         Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => sequence(&mut items.iter()),
         Reply::Map(entries) => sequence(&mut entries.iter().flat_map(|(name, value)| [name, value])),
     }
 }
 
-pub(super) fn from_lua(value: &Value) -> Reply {
-    reply(value, 0)
+/// Converts a script's result.
+pub(super) fn from_lua(value: &Value) -> mlua::Result<Reply> {
+    ReplyBuilder { bytes_left: MEMORY_BYTES_MAX }.build(value, 0)
 }
 
-fn reply(value: &Value, depth: u32) -> Reply {
-    match value {
-        Value::Boolean(true) => Reply::Integer(1),
-        Value::Integer(number) => Reply::Integer(*number),
-        // Without its fraction.
-        Value::Number(number) => Reply::Integer(*number as i64),
-        Value::String(text) => Reply::Bulk(Bytes::copy_from_slice(&text.as_bytes())),
-        Value::Table(table) if depth < DEPTH_MAX => of_table(table, depth),
-        _ => Reply::Nil,
-    }
+/// Tracks the reply's size: a small Lua value can refer to the same string or table many times.
+struct ReplyBuilder {
+    bytes_left: usize,
 }
 
-fn of_table(table: &Table, depth: u32) -> Reply {
-    let named = |name: &str| match table.raw_get::<Value>(name) {
-        Ok(Value::String(text)) => Some(String::from_utf8_lossy(&text.as_bytes()).into_owned()),
-        _ => None,
-    };
-    if let Some(message) = named("err") {
-        return Reply::Error(message);
-    }
-    if let Some(word) = named("ok") {
-        return Reply::Word(word.into());
-    }
-    let items = (1..).map_while(|at: i64| table.raw_get::<Value>(at).ok().filter(|item| !item.is_nil()));
-    Reply::Array(items.map(|item| reply(&item, depth + 1)).collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn values_are_turned_as_redis_does() {
-        let lua = Lua::new();
-        let of = |text: &str| from_lua(&lua.load(text).eval::<Value>().unwrap());
-        let expected = [
-            Reply::bulk("x"),
-            Reply::Nil,
-            Reply::bulk("-1"),
-            Reply::Nil,
-            Reply::Integer(1),
-            Reply::Integer(3),
-        ];
-        assert_eq!(of("{'x', false, '-1', false, true, 3.9}"), Reply::Array(expected.into()));
-        assert_eq!(of("{1, nil, 3}"), Reply::Array(vec![Reply::Integer(1)]));
-        assert_eq!(of("{ok = 'FINE'}"), Reply::Word("FINE".into()));
-        assert_eq!(of("(function() local t = {} t[1] = t return t end)()"), {
-            (0..DEPTH_MAX).fold(Reply::Nil, |inner, _| Reply::Array(vec![inner]))
-        });
+impl ReplyBuilder {
+    fn charge(&mut self, bytes: usize) -> mlua::Result<()> {
+        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(|| {
+            mlua::Error::runtime(format!("the script's reply is larger than {MEMORY_BYTES_MAX} bytes"))
+        })?;
+        Ok(())
     }
 
-    #[test]
-    fn replies_come_back_as_they_were() {
-        let lua = Lua::new();
-        let all = vec![
-            Reply::OK,
-            Reply::Error("ERR no".to_owned()),
-            Reply::Integer(-7),
-            Reply::Nil,
-            Reply::Bulk(Bytes::from_static(b"\0\xff")),
-            Reply::Array(Vec::new()),
-        ];
-        let reply = Reply::Array(all);
-        assert_eq!(from_lua(&to_lua(&lua, &reply).unwrap()), reply);
-        let map = Reply::Map(vec![(Reply::bulk("a"), Reply::Integer(1))]);
-        let flat = Reply::Array(vec![Reply::bulk("a"), Reply::Integer(1)]);
-        assert_eq!(from_lua(&to_lua(&lua, &map).unwrap()), flat);
+    fn build(&mut self, value: &Value, depth: usize) -> mlua::Result<Reply> {
+        self.charge(size_of::<Reply>())?;
+        Ok(match value {
+            Value::Boolean(true) => Reply::Integer(1),
+            Value::String(text) => {
+                let bytes = text.as_bytes();
+                self.charge(bytes.len())?;
+                Reply::Bulk(Bytes::copy_from_slice(&bytes))
+            }
+            Value::Table(_) if depth == DEPTH_MAX => {
+                return Err(mlua::Error::runtime("reached lua stack limit"));
+            }
+            Value::Table(table) => self.build_table(table, depth + 1)?,
+            other => as_number(other).map_or(Reply::Nil, |number| Reply::Integer(truncate(number))),
+        })
+    }
+
+    fn text_field(&mut self, table: &Table, name: &str) -> mlua::Result<Option<String>> {
+        let Value::String(text) = table.raw_get(name)? else { return Ok(None) };
+        let text = text.to_string_lossy();
+        self.charge(text.len())?;
+        Ok(Some(text))
+    }
+
+    fn build_table(&mut self, table: &Table, depth: usize) -> mlua::Result<Reply> {
+        if let Some(message) = self.text_field(table, "err")? {
+            return Ok(Reply::Error(message));
+        }
+        if let Some(word) = self.text_field(table, "ok")? {
+            return Ok(Reply::Word(word.into()));
+        }
+        if let Some(number) = as_number(&table.raw_get("double")?) {
+            return Ok(Reply::bulk(format_general(number, EXACT_DIGITS)));
+        }
+        if let Some(digits) = self.text_field(table, "big_number")? {
+            return Ok(Reply::bulk(digits));
+        }
+        if let Value::Table(map) = table.raw_get("map")? {
+            let entries = map.pairs::<Value, Value>().map(|entry| {
+                let (name, value) = entry?;
+                Ok((self.build(&name, depth)?, self.build(&value, depth)?))
+            });
+            return entries.collect::<mlua::Result<_>>().map(Reply::Map);
+        }
+        if let Value::Table(set) = table.raw_get("set")? {
+            let members = set.pairs::<Value, Value>().map(|entry| self.build(&entry?.0, depth));
+            return members.collect::<mlua::Result<_>>().map(Reply::Set);
+        }
+        let items = table.sequence_values::<Value>().map(|item| self.build(&item?, depth));
+        items.collect::<mlua::Result<_>>().map(Reply::Array)
     }
 }

@@ -78,6 +78,8 @@ mod tests {
             created: Stamp::default(),
             absolute_deadline_ms: 1,
             idle_timeout_ms: 1,
+            generation: crate::session::Generation::NONE,
+            tag: 0,
         };
         split(&Session::new(birth).encode(), 1).unwrap().0
     }

@@ -73,6 +73,8 @@ impl Write {
             created: Stamp { hlc: self.created, origin: other },
             absolute_deadline_ms: (self.created >> 16) + 86_400_000,
             idle_timeout_ms: 1_800_000,
+            generation: crate::session::Generation::NONE,
+            tag: 0,
         };
         Session { birth, complete: false, root: Root::Live(body) }.encode()
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{PartitionDigests, Topology};
+use super::{LeaseGrant, LeaseRequest, PartitionDigests, Topology};
 use crate::engine::{ClockVerdict, Gap, LogEntry};
 use crate::replication::vectors::PartitionVectors;
 use crate::session::{Dot, Origin, Partition, ReplicaId};
@@ -73,6 +73,17 @@ pub enum Event {
     },
     /// The end of what [`Effect::CompareRecords`] began.
     RecordsCompared(Vec<(Partition, Contained)>),
+    /// Whether a peer runs a release without leases. Precedes [`Self::Connected`].
+    Release {
+        /// The peer.
+        peer: ReplicaId,
+        /// It knows no leases.
+        is_outdated: bool,
+    },
+    /// Whether this node serves requests, and so may own partitions.
+    Serving(bool),
+    /// Somebody reads or writes Redis keys here.
+    LeasesWanted,
     /// [`super::Core::wake_at`] is due.
     Tick,
 }
@@ -146,6 +157,10 @@ pub enum Message {
     Seen(PartitionVectors),
     /// Liveness and round trip.
     Heartbeat(Beat),
+    /// Asks a node of the same region for a lease.
+    LeaseRequest(LeaseRequest),
+    /// The response to it.
+    LeaseGrant(LeaseGrant),
 }
 
 /// What is equal where two nodes hold the same.

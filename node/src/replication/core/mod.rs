@@ -12,6 +12,7 @@
 //! - Peers whose vectors agree compare digests, and repair what differs ([`digests`]).
 //! - Heartbeats carry what a node holds, so that the others know how old what they know
 //!   of it may be ([`staleness`]).
+//! - Nodes of a region grant each other read leases and agree on owners ([`lease`]).
 //! - A peer that lacks more than the log holds is told so and asks for a transfer
 //!   of the partition's full states (`transfer`).
 //!
@@ -27,6 +28,7 @@ mod event;
 mod gaps;
 mod gossip;
 mod handover;
+mod lease;
 mod link;
 mod push;
 mod report;
@@ -43,6 +45,7 @@ pub use company::Company;
 pub(crate) use digests::PartitionDigests;
 pub use event::{Applied, Beat, CloseReason, Contained, Effect, Event, Hashes, LogRead, Message};
 pub use handover::Handover;
+pub use lease::{Awaiting, GONE_AFTER, LEASE, LeaseGrant, LeaseRequest, LeaseState};
 pub use report::PeerState;
 pub use topology::Topology;
 
@@ -50,6 +53,7 @@ use self::clock::ClockWatch;
 use self::confirm::Confirmations;
 use self::digests::{Difference, Repair};
 use self::gaps::GapWatch;
+use self::lease::Leases;
 use self::link::Link;
 use self::staleness::Reported;
 use self::sync::Sync;
@@ -109,6 +113,7 @@ pub struct Core {
     had_company: bool,
     /// Until then it waits for that.
     company_until: Duration,
+    leases: Leases,
 }
 
 /// What is known of another node.
@@ -180,8 +185,10 @@ impl Core {
             clock,
             had_company: false,
             company_until,
+            leases: Leases::new(began),
         };
         core.sync_peers(began);
+        core.sync_neighbors(false, began);
         core.plan_sync();
         core.clock.judge(now, core.peers.is_empty());
         core
@@ -197,7 +204,12 @@ impl Core {
     /// When the next [`Event::Tick`] is due.
     #[must_use]
     pub fn wake_at(&self) -> Duration {
-        self.next_gossip.min(self.next_heartbeat)
+        self.next_gossip.min(self.next_heartbeat).min(self.leases.wake_at())
+    }
+
+    /// The membership as this node knows it.
+    pub(super) fn topology(&self) -> &Topology {
+        &self.topology
     }
 
     /// Takes one event and says what to do. Effects are to be carried out in order.
@@ -213,6 +225,7 @@ impl Core {
             Event::EntriesApplied { from, link, taken, pass_on } => {
                 self.batch_taken(from, link, taken, &mut context);
                 self.pass_on(from, pass_on, &mut context);
+                self.cover_grants(&mut context);
             }
             Event::EntriesSynced(dots) => self.confirm_to_origins(dots, &mut context),
             Event::Received { from, link, message } => self.received(from, link, message, &mut context),
@@ -223,6 +236,9 @@ impl Core {
                 self.transfer_ended(partition, brought, &mut context);
             }
             Event::RecordsCompared(compared) => self.records_compared(compared, &mut context),
+            Event::Release { peer, is_outdated } => self.set_outdated(peer, is_outdated),
+            Event::Serving(is_serving) => self.set_serving(is_serving, &mut context),
+            Event::LeasesWanted => self.want_leases(&mut context),
             Event::Tick => self.tick(&mut context),
         }
         context.effects
@@ -230,7 +246,9 @@ impl Core {
 
     fn change_topology(&mut self, topology: Topology, context: &mut Context<'_>) {
         let known_version = self.topology.layout_version();
+        let is_new_layout = topology.serving_version() != self.topology.serving_version();
         self.topology = topology;
+        self.sync_neighbors(is_new_layout, context.now);
         if self.topology.layout_version() > known_version {
             self.held_elsewhere.clear();
             self.announce_layout(context);
@@ -291,6 +309,7 @@ impl Core {
         }
         // The other side does the same, so no reply is asked for.
         self.compare_vectors(origin.replica, false, context);
+        self.reset_neighbor(origin.replica, true, context.now);
         self.request_sync(context);
     }
 
@@ -299,6 +318,7 @@ impl Core {
         let Some(link) = peer.link.take_if(|link| link.id == id) else { return };
         peer.disconnected_since = context.now;
         self.differences.retain(|(of, _), _| *of != replica);
+        self.reset_neighbor(replica, false, context.now);
         self.reroute(replica, link, context);
     }
 
@@ -324,6 +344,8 @@ impl Core {
             Message::GapsShared(gaps) => self.gaps_shared(from, &gaps, context),
             Message::Seen(vectors) => self.seen(from, vectors),
             Message::Heartbeat(beat) => self.beat(from, beat, context),
+            Message::LeaseRequest(request) => self.grant_lease(from, request, context),
+            Message::LeaseGrant(grant) => self.take_grant(from, grant, context),
             // For whoever waits for acknowledgements; it changes nothing here.
             Message::Applied(_) => {}
         }
@@ -358,6 +380,7 @@ impl Core {
     }
 
     fn tick(&mut self, context: &mut Context<'_>) {
+        self.tick_leases(self.wake_at(), context);
         self.judge_clock(context);
         let interval = Duration::from_millis(self.config.heartbeat_ms);
         let silence_max = silence_max(&self.config);

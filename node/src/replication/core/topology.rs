@@ -63,6 +63,15 @@ impl Topology {
         self.layout.newest_version()
     }
 
+    /// The version of the layout that serves.
+    pub(super) fn serving_version(&self) -> u64 {
+        self.layout.version
+    }
+
+    pub(in crate::replication) fn layout(&self) -> Arc<Layout> {
+        self.layout.clone()
+    }
+
     /// The replicas of a partition that receive writes, by region.
     #[must_use]
     pub fn replicas(&self, partition: Partition) -> Option<&RegionReplicas> {
@@ -119,7 +128,7 @@ impl Topology {
         replica != self.me.replica && self.nodes.contains_key(&replica)
     }
 
-    pub(super) fn peers(&self) -> Vec<ReplicaId> {
+    pub(in crate::replication) fn peers(&self) -> Vec<ReplicaId> {
         self.nodes.keys().copied().filter(|replica| *replica != self.me.replica).collect()
     }
 
@@ -160,9 +169,5 @@ impl Topology {
     pub(super) fn for_test(me: Origin, nodes: BTreeMap<ReplicaId, String>, layout: Arc<Layout>) -> Self {
         let region = nodes[&me.replica].clone();
         Self { me, region, nodes, layout }
-    }
-
-    pub(super) fn layout(&self) -> Arc<Layout> {
-        self.layout.clone()
     }
 }

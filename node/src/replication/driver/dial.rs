@@ -101,7 +101,7 @@ impl Shared {
         };
         let identity = PeerIdentity::Node { name: node.name.clone(), region: node.region.clone() };
         let membership = self.membership.borrow().clone();
-        new.opens_sealed_ids = hello::opens_sealed_ids(first.as_ref());
+        new.features = hello::Features::of(first.as_ref());
         match hello::check_hello(&membership, self.me.replica, first, &identity) {
             Ok(peer) if peer.replica == node.replica => self.run_link(peer, new, inbound).await,
             Ok(_) => Status::from(hello::Refusal::Certificate(node.replica)).into(),

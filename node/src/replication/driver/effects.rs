@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::outgoing::Outgoing;
 use super::{Shared, State};
-use crate::replication::core::{CloseReason, Effect, Event, LogRead};
+use crate::replication::core::{CloseReason, Effect, Event, LogRead, Message};
 use crate::replication::replica::Replica;
 use crate::session::{Origin, Partition, ReplicaId};
 
@@ -21,13 +21,24 @@ impl Shared {
     pub(in crate::replication) fn handle(self: &Arc<Self>, event: Event) {
         let now = self.env.clock.now();
         let mut slow = Vec::new();
+        let is_new_topology = matches!(event, Event::Topology(_));
+        let may_confirm = !matches!(event, Event::Committed(_) | Event::EntriesApplied { .. });
+        let may_change_leases =
+            !matches!(event, Event::Committed(_) | Event::Received { message: Message::BatchAck { .. }, .. });
         {
             use Event::{Connected, Disconnected, Tick, Topology};
             let may_change_company =
                 matches!(event, Connected { .. } | Disconnected { .. } | Tick | Topology(_));
             let mut state = self.state.lock();
             let State { core, rng, .. } = &mut *state;
+            let planned = core.wake_at();
             let effects = core.handle(event, now, &*self.replica, rng);
+            if core.wake_at() < planned {
+                self.region.tick_wanted.notify_one();
+            }
+            if may_change_leases {
+                self.region.publish(core.lease_state(), core.topology(), is_new_topology);
+            }
             if may_change_company {
                 let company = core.company(now.monotonic);
                 self.company.send_if_modified(|last| {
@@ -42,6 +53,9 @@ impl Shared {
             }
         }
         self.learned.notify_waiters();
+        if may_confirm {
+            self.region.confirmed.notify_waiters();
+        }
         for work in slow {
             self.start(work);
         }

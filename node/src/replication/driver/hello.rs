@@ -95,6 +95,7 @@ pub fn hello(membership: &Membership, me: Origin) -> pb::Frame {
         protocol_version: PROTOCOL_VERSION,
         key_fingerprint: key.map(|key| key.to_bytes()).unwrap_or_default().into(),
         opens_sealed_ids: true,
+        supports_generations: true,
     };
     pb::Frame { kind: Some(pb::frame::Kind::Hello(hello)), traces: Vec::new() }
 }
@@ -130,10 +131,23 @@ pub fn check_caller(
     Ok(Origin { replica, incarnation: caller.incarnation })
 }
 
-/// Whether the peer says in the first frame of a link that it opens sealed ids.
-pub(super) fn opens_sealed_ids(first: Option<&pb::Frame>) -> bool {
-    let kind = first.and_then(|frame| frame.kind.as_ref());
-    matches!(kind, Some(pb::frame::Kind::Hello(pb::Hello { opens_sealed_ids: true, .. })))
+/// What a peer's release supports, as it reports in the first frame of a link.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Features {
+    pub(super) opens_sealed_ids: bool,
+    pub(super) supports_generations: bool,
+}
+
+impl Features {
+    pub(super) fn of(first: Option<&pb::Frame>) -> Self {
+        match first.and_then(|frame| frame.kind.as_ref()) {
+            Some(pb::frame::Kind::Hello(hello)) => Self {
+                opens_sealed_ids: hello.opens_sealed_ids,
+                supports_generations: hello.supports_generations,
+            },
+            _ => Self::default(),
+        }
+    }
 }
 
 /// Checks the first frame of a link.

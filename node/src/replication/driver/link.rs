@@ -1,6 +1,7 @@
 //! One open link: registers it with the core and takes what comes in.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures::Stream;
 use sojourn_proto::replication::v1 as pb;
@@ -41,8 +42,7 @@ pub(super) enum LinkEnd {
 
 /// A link whose stream exists but whose peer has not said who it is.
 pub(super) struct NewLink {
-    /// See [`pb::Hello::opens_sealed_ids`].
-    pub(super) opens_sealed_ids: bool,
+    pub(super) features: hello::Features,
     sender: mpsc::Sender<Outgoing>,
     closed: CancellationToken,
 }
@@ -71,7 +71,7 @@ impl Shared {
         };
         let first = hello::hello(&membership, self.me);
         let frames = frames(first, queue, sending, closed.clone());
-        (NewLink { opens_sealed_ids: false, sender, closed }, frames)
+        (NewLink { features: hello::Features::default(), sender, closed }, frames)
     }
 
     /// Runs a link until it ends.
@@ -82,6 +82,11 @@ impl Shared {
         mut inbound: Streaming<pb::Frame>,
     ) -> LinkEnd {
         let closed = new.closed.clone();
+        if !new.features.supports_generations && self.needs_generations.load(Ordering::Acquire) {
+            tracing::error!(peer = %peer.replica, "rejected a node that cannot read data format 6; upgrade it");
+            closed.cancel();
+            return LinkEnd::Closed;
+        }
         let id = self.register(peer, new);
         tracing::info!(peer = %peer.replica, "replication link is open");
         let end = tokio::select! {
@@ -97,12 +102,15 @@ impl Shared {
     }
 
     fn register(self: &Arc<Self>, peer: Origin, new: NewLink) -> u64 {
+        let is_outdated = !new.features.supports_generations;
+        self.handle(Event::Release { peer: peer.replica, is_outdated });
         let id = {
             let mut state = self.state.lock();
+            state.is_outdated.insert(peer.replica, is_outdated);
             state.links_opened += 1;
             let id = state.links_opened;
-            let NewLink { opens_sealed_ids, sender, closed } = new;
-            let link = OpenLink { id, opens_sealed_ids, sender, closed };
+            let NewLink { features, sender, closed } = new;
+            let link = OpenLink { id, features, sender, closed };
             if let Some(older) = state.links.insert(peer.replica, link) {
                 older.closed.cancel();
             }
@@ -157,7 +165,8 @@ impl Shared {
             Inbound::Batch(bytes) => {
                 let limits = BatchLimits {
                     // Twice this node's own limit, so that nodes may be reconfigured one by one.
-                    raw_bytes_max: self.config.batch_bytes_max * 2,
+                    // One Redis key may be larger than that, and is sent in a batch of its own.
+                    raw_bytes_max: (self.config.batch_bytes_max * 2).max(2 << 20),
                     entries_max: self.config.batch_entries_max * 2,
                 };
                 let mut decoded = decoder.decode(bytes, limits)?;

@@ -13,8 +13,8 @@ mod workers;
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -31,6 +31,10 @@ use self::outgoing::Outgoing;
 use super::acks::Acks;
 use super::config::ReplicationConfig;
 use super::core::{Company, Core, Handover, PeerState, Topology};
+use super::forward::ForwardMethod;
+use super::key_requests::{KeyHandler, KeysMethod};
+use super::lane::Lanes;
+use super::region::Region;
 use super::replica::{Replica, SyncReports};
 use crate::env::{Environment, StdRng};
 use crate::membership::{Membership, MembershipWatch};
@@ -55,7 +59,12 @@ pub(in crate::replication) struct Shared {
     pub(in crate::replication) acks: Acks,
     /// Wakes whoever waits for what this node knows of others.
     pub(in crate::replication) learned: Notify,
-    pub(in crate::replication) forwards: super::forward::Forwards,
+    pub(in crate::replication) forwards: Lanes<ForwardMethod>,
+    pub(in crate::replication) key_lanes: Lanes<KeysMethod>,
+    pub(in crate::replication) key_handler: OnceLock<Weak<dyn KeyHandler>>,
+    pub(in crate::replication) region: Region,
+    /// The cluster stores records that the last release cannot read.
+    needs_generations: AtomicBool,
     pub(in crate::replication) broadcasts: super::broadcast::Broadcasts,
     pub(in crate::replication) stopping: CancellationToken,
     /// Answered by the task that pushes this node's writes, once it has pushed all that are made.
@@ -74,11 +83,13 @@ pub(in crate::replication) struct State {
     rng: StdRng,
     links: BTreeMap<ReplicaId, OpenLink>,
     links_opened: u64,
+    /// For each peer that has been linked since the start, whether it last ran a release without generations.
+    is_outdated: BTreeMap<ReplicaId, bool>,
 }
 
 struct OpenLink {
     id: u64,
-    opens_sealed_ids: bool,
+    features: hello::Features,
     sender: mpsc::Sender<Outgoing>,
     closed: CancellationToken,
 }
@@ -102,7 +113,10 @@ impl Replication {
         let company = watch::Sender::new(core.company(now.monotonic));
         replica.set_clock(core.clock_verdict());
         let rng = env.rng.fork("replication.core");
-        let state = State { core, rng, links: BTreeMap::new(), links_opened: 0 };
+        let region = Region::default();
+        region.publish(core.lease_state(), core.topology(), true);
+        let state =
+            State { core, rng, links: BTreeMap::new(), links_opened: 0, is_outdated: BTreeMap::new() };
         let (push_barriers, barriers) = mpsc::unbounded_channel();
         let (broadcasts, to_broadcast) = super::broadcast::Broadcasts::new();
         let shared = Arc::new(Shared {
@@ -113,7 +127,11 @@ impl Replication {
             env,
             acks: Acks::default(),
             learned: Notify::new(),
-            forwards: super::forward::Forwards::default(),
+            forwards: Lanes::default(),
+            key_lanes: Lanes::default(),
+            key_handler: OnceLock::new(),
+            region,
+            needs_generations: AtomicBool::new(false),
             broadcasts,
             stopping: CancellationToken::new(),
             push_barriers,
@@ -138,6 +156,18 @@ impl Replication {
     pub fn peers(&self) -> Vec<PeerState> {
         let now = self.shared.env.clock.monotonic();
         self.shared.state.lock().core.peers(now, &*self.shared.replica)
+    }
+
+    /// Whether every member has reported since this node's start that it supports generations. A node cannot go back to
+    /// the last release afterwards, because that release does not open its data.
+    pub(crate) fn all_support_generations(&self) -> bool {
+        let state = self.shared.state.lock();
+        state.core.topology().peers().iter().all(|peer| state.is_outdated.get(peer) == Some(&false))
+    }
+
+    /// Rejects links with nodes of the last release from now on.
+    pub(crate) fn require_generations(&self) {
+        self.shared.needs_generations.store(true, Ordering::Release);
     }
 
     /// Of how many partitions a peer holds other records, though both know of the same writes.
@@ -231,7 +261,8 @@ impl Shared {
     /// The largest message on any of the streams.
     pub(in crate::replication) fn message_bytes_max(&self) -> usize {
         // Batches may grow by their framing, and peers may be configured with more.
-        4 * self.config.batch_bytes_max.max(self.config.transfer_chunk_bytes_max)
+        // The largest record must fit whatever the settings are.
+        (4 * self.config.batch_bytes_max.max(self.config.transfer_chunk_bytes_max)).max(4 << 20)
     }
 
     /// Links that are open now, by replica id.
@@ -239,9 +270,13 @@ impl Shared {
         self.state.lock().links.keys().copied().collect()
     }
 
+    pub(in crate::replication) fn is_linked(&self, peer: ReplicaId) -> bool {
+        self.state.lock().links.contains_key(&peer)
+    }
+
     /// As the peer has said when its link was opened.
     pub(in crate::replication) fn opens_sealed_ids(&self, peer: ReplicaId) -> bool {
-        self.state.lock().links.get(&peer).is_some_and(|link| link.opens_sealed_ids)
+        self.state.lock().links.get(&peer).is_some_and(|link| link.features.opens_sealed_ids)
     }
 }
 

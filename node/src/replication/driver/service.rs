@@ -77,7 +77,7 @@ impl ReplicationService for Service {
         let shared = self.shared.clone();
         let mut inbound = request.into_inner();
         let first = shared.in_time(inbound.message()).await?;
-        let opens_sealed_ids = hello::opens_sealed_ids(first.as_ref());
+        let features = hello::Features::of(first.as_ref());
         let peer = check_hello(&shared.membership(), shared.me.replica, first, &identity).inspect_err(
             |refusal| match refusal {
                 // The membership tells of it once, not each time that the caller tries again.
@@ -88,7 +88,7 @@ impl ReplicationService for Service {
             },
         )?;
         let (mut new, frames) = shared.new_link(peer.replica);
-        new.opens_sealed_ids = opens_sealed_ids;
+        new.features = features;
         let running = shared.clone();
         shared.spawn("replication.link", async move {
             running.run_link(peer, new, inbound).await;
@@ -156,6 +156,16 @@ impl ReplicationService for Service {
         let opens_sealed_ids = self.shared.opens_sealed_ids(caller);
         Ok(Response::new(self.forwarded.answer(request.into_inner().boxed(), opens_sealed_ids)))
     }
+    type KeysStream = Answers<pb::KeyResponses>;
+
+    async fn keys(
+        &self,
+        request: Request<Streaming<pb::KeyRequests>>,
+    ) -> Result<Response<Self::KeysStream>, Status> {
+        self.check_identity(&identity(&request)?)?;
+        Ok(Response::new(self.shared.serve_keys(request.into_inner())?))
+    }
+
     async fn broadcast(
         &self,
         request: Request<pb::BroadcastRequest>,

@@ -7,7 +7,7 @@ use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::frame::Kind;
 
 use crate::engine::{Gap, LogEntry};
-use crate::replication::core::{Applied, Beat, Hashes, Message, PartitionDigests};
+use crate::replication::core::{Applied, Beat, Hashes, LeaseGrant, LeaseRequest, Message, PartitionDigests};
 use crate::replication::vectors;
 use crate::session::{Origin, Partition, ReplicaId};
 use crate::telemetry::traces;
@@ -77,6 +77,17 @@ pub(super) fn encode(message: Message) -> pb::Frame {
         }
         Message::GapsAsked(gaps) => Kind::GapsAsked(pb::GapsAsked { gaps: encode_gaps(gaps) }),
         Message::GapsShared(gaps) => Kind::GapsShared(pb::GapsShared { gaps: encode_gaps(gaps) }),
+        Message::LeaseRequest(LeaseRequest { sent_us, claim, lacking }) => {
+            Kind::LeaseRequest(pb::LeaseRequest { sent_us, claim, lacking: vectors::encode(&lacking).into() })
+        }
+        Message::LeaseGrant(grant) => Kind::LeaseGrant(pb::LeaseGrant {
+            requested_us: grant.requested_us,
+            is_granted: grant.is_granted,
+            respected_claim: grant.respected_claim,
+            claim: grant.claim,
+            layout_version: grant.layout_version,
+            held: vectors::encode(&grant.held).into(),
+        }),
         Message::Seen(seen) => Kind::Seen(pb::Seen { partitions: vectors::encode(&seen).into() }),
         Message::Heartbeat(Beat { sent_us, echo_us, held_us, wall_ms }) => {
             Kind::Heartbeat(pb::Heartbeat { sent_us, echo_us, held_us, wall_ms })
@@ -115,6 +126,18 @@ pub(super) fn decode(frame: pb::Frame) -> Result<Inbound, FrameError> {
         }
         Kind::GapsAsked(pb::GapsAsked { gaps }) => Message::GapsAsked(decode_gaps(gaps)?),
         Kind::GapsShared(pb::GapsShared { gaps }) => Message::GapsShared(decode_gaps(gaps)?),
+        Kind::LeaseRequest(pb::LeaseRequest { sent_us, claim, lacking }) => {
+            let lacking = vectors::decode(lacking).map_err(|_| FrameError)?;
+            Message::LeaseRequest(LeaseRequest { sent_us, claim, lacking })
+        }
+        Kind::LeaseGrant(grant) => Message::LeaseGrant(LeaseGrant {
+            requested_us: grant.requested_us,
+            is_granted: grant.is_granted,
+            respected_claim: grant.respected_claim,
+            claim: grant.claim,
+            layout_version: grant.layout_version,
+            held: vectors::decode(grant.held).map_err(|_| FrameError)?,
+        }),
         Kind::Seen(pb::Seen { partitions }) => {
             Message::Seen(vectors::decode(partitions).map_err(|_| FrameError)?)
         }

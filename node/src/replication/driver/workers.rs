@@ -28,6 +28,7 @@ impl Shared {
             tokio::select! {
                 () = self.stopping.cancelled() => return,
                 () = tokio::time::sleep(wait.max(Duration::from_millis(1))) => {}
+                () = self.region.tick_wanted.notified() => continue,
             }
             self.handle(Event::Tick);
         }
@@ -61,6 +62,7 @@ impl Shared {
             // sender and receiver as much as many writes do.
             tokio::select! {
                 () = commits.urgent() => {}
+                () = self.region.push_wanted.notified() => {}
                 () = tokio::time::sleep(PUSH_PAUSE) => {}
             }
         }

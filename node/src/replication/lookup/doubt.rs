@@ -53,8 +53,14 @@ mod tests {
     /// Born at 1 000, idle from 2 000 on, over at 9 000.
     fn session() -> Session {
         let (idle_timeout_ms, absolute_deadline_ms) = (1_000, 9_000);
-        let birth =
-            Birth { namespace: Arc::from("web"), created: BORN, absolute_deadline_ms, idle_timeout_ms };
+        let birth = Birth {
+            namespace: Arc::from("web"),
+            created: BORN,
+            absolute_deadline_ms,
+            idle_timeout_ms,
+            generation: Default::default(),
+            tag: 0,
+        };
         Session::new(birth)
     }
 

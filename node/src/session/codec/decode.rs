@@ -11,9 +11,9 @@ use super::{DecodeError, IDLE_TIMEOUT, Section, head};
 use crate::session::counter::{AMOUNT_MAX, Share};
 use crate::session::rotation::REPLACED_MAX;
 use crate::session::{
-    AuthBlock, AuthView, Birth, Body, Counter, Dot, Members, Name, Presence, Register, Replaced, Replay,
-    Replays, Revocation, Root, Rotation, SecretHash, Session, Stamp, Value, ValueKind, ValueView,
-    VersionVector, Write,
+    AuthBlock, AuthView, Body, Counter, Dot, Members, Name, Presence, Register, Replaced, Replay, Replays,
+    Revocation, Root, Rotation, SecretHash, Session, Stamp, Value, ValueKind, ValueView, VersionVector,
+    Write,
 };
 
 const ORDER: DecodeError = DecodeError::Malformed("entries out of order");
@@ -38,12 +38,7 @@ pub(super) fn session(record: &Bytes, items_max: usize) -> Result<Session, Decod
     {
         return Err(DecodeError::Malformed("a lapse that is not the whole"));
     }
-    let birth = Birth {
-        namespace: Arc::from(head.namespace),
-        created: head.created,
-        absolute_deadline_ms: head.absolute_deadline_ms,
-        idle_timeout_ms: head.idle_timeout_ms,
-    };
+    let birth = head.birth();
     Ok(Session { birth, complete: head.complete, root })
 }
 

@@ -211,12 +211,7 @@ fn excerpt<'n>(
             Ok(())
         },
     )?;
-    let birth = Birth {
-        namespace: Arc::from(head.namespace),
-        created: head.created,
-        absolute_deadline_ms: head.absolute_deadline_ms,
-        idle_timeout_ms: head.idle_timeout_ms,
-    };
+    let birth = head.birth();
     let source = Source {
         record: record.clone(),
         birth: birth.clone(),

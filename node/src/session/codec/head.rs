@@ -3,8 +3,8 @@
 use super::origins::Origins;
 use super::read::Reader;
 use super::write::Writer;
-use super::{DecodeError, EPOCH_MS, VERSION};
-use crate::session::{Birth, Session, Stamp};
+use super::{DecodeError, EPOCH_MS, VERSION, VERSION_WITH_GENERATION};
+use crate::session::{Birth, Generation, Session, Stamp};
 
 /// Times are written in the longest of these units, in milliseconds, that loses nothing.
 const UNITS_MS: [u64; 3] = [1, 1_000, 60_000];
@@ -12,7 +12,7 @@ const UNITS_MS: [u64; 3] = [1, 1_000, 60_000];
 pub(super) const REVOKED: u8 = 1;
 const COMPLETE: u8 = 2;
 const UNIT_SHIFT: u8 = 2;
-pub(super) const VERSION_SHIFT: u8 = 4;
+const VERSION_SHIFT: u8 = 4;
 
 /// The head of a record, its namespace still in place.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,13 +23,21 @@ pub(crate) struct Head<'a> {
     pub(crate) created: Stamp,
     pub(crate) absolute_deadline_ms: u64,
     pub(crate) idle_timeout_ms: u64,
+    pub(crate) generation: Generation,
+    pub(crate) tag: u8,
 }
 
 impl<'a> Head<'a> {
     pub(super) fn of(session: &'a Session) -> Self {
-        let Birth { ref namespace, created, absolute_deadline_ms, idle_timeout_ms } = session.birth;
+        let Birth { ref namespace, created, absolute_deadline_ms, idle_timeout_ms, generation, tag } =
+            session.birth;
         let (revoked, complete) = (session.body().is_none(), session.complete);
-        Self { revoked, complete, namespace, created, absolute_deadline_ms, idle_timeout_ms }
+        Self { revoked, complete, namespace, created, absolute_deadline_ms, idle_timeout_ms, generation, tag }
+    }
+
+    pub(crate) fn birth(&self) -> Birth {
+        let Self { namespace, created, absolute_deadline_ms, idle_timeout_ms, generation, tag, .. } = *self;
+        Birth { namespace: namespace.into(), created, absolute_deadline_ms, idle_timeout_ms, generation, tag }
     }
 }
 
@@ -40,7 +48,16 @@ pub(super) fn write(out: &mut Writer, head: &Head<'_>, origins: &Origins) {
     let unit_ms = UNITS_MS[usize::from(unit)];
     // A revocation is complete by itself.
     let complete = revoked || complete;
-    out.byte(VERSION << VERSION_SHIFT | unit << UNIT_SHIFT | u8::from(complete) << 1 | u8::from(revoked));
+    let version = if head.generation == Generation::NONE { VERSION } else { VERSION_WITH_GENERATION };
+    out.byte(version << VERSION_SHIFT | unit << UNIT_SHIFT | u8::from(complete) << 1 | u8::from(revoked));
+    if version == VERSION_WITH_GENERATION {
+        let horizon = head.generation.horizon_number();
+        out.varint(horizon.map_or(0, |number| number + 1));
+        if horizon.is_none() {
+            out.varint(head.generation.epoch);
+        }
+        out.varint(u64::from(head.generation.renewal) << 2 | u64::from(head.tag & 3));
+    }
     out.bytes(head.namespace.as_bytes());
     origins.write(out);
     out.hlc(head.created.hlc, EPOCH_MS);
@@ -51,10 +68,7 @@ pub(super) fn write(out: &mut Writer, head: &Head<'_>, origins: &Origins) {
 #[inline(always)]
 pub(crate) fn read<'a>(reader: &mut Reader<'a>) -> Result<(Head<'a>, Origins), DecodeError> {
     let flags = reader.byte()?;
-    let found = flags >> VERSION_SHIFT;
-    if found != VERSION {
-        return Err(DecodeError::Version { found, expected: VERSION });
-    }
+    let (generation, tag) = read_generation(reader, flags)?;
     let (revoked, complete) = (flags & REVOKED != 0, flags & COMPLETE != 0);
     if revoked && !complete {
         return Err(DecodeError::Malformed("a revocation that is not complete"));
@@ -69,7 +83,41 @@ pub(crate) fn read<'a>(reader: &mut Reader<'a>) -> Result<(Head<'a>, Origins), D
         return Err(DecodeError::Malformed("times that have a longer unit"));
     }
     let absolute_deadline_ms = created.wall_ms().wrapping_add(lifetime_ms);
-    Ok((Head { revoked, complete, namespace, created, absolute_deadline_ms, idle_timeout_ms }, origins))
+    Ok((
+        Head {
+            revoked,
+            complete,
+            namespace,
+            created,
+            absolute_deadline_ms,
+            idle_timeout_ms,
+            generation,
+            tag,
+        },
+        origins,
+    ))
+}
+
+/// The generation and the tag, which follow the flags in version 2.
+#[inline(always)]
+pub(super) fn read_generation(reader: &mut Reader<'_>, flags: u8) -> Result<(Generation, u8), DecodeError> {
+    const MALFORMED: DecodeError = DecodeError::Malformed("a generation that is not canonical");
+    match flags >> VERSION_SHIFT {
+        VERSION => return Ok((Generation::NONE, 0)),
+        VERSION_WITH_GENERATION => {}
+        found => return Err(DecodeError::Version { found, expected: VERSION_WITH_GENERATION }),
+    }
+    let horizon = reader.varint()?.checked_sub(1);
+    let epoch = match horizon {
+        Some(number) => Generation::horizon_epoch(number).ok_or(MALFORMED)?,
+        None => reader.varint()?,
+    };
+    let packed = reader.varint()?;
+    let generation = Generation { epoch, renewal: u32::try_from(packed >> 2).map_err(|_| MALFORMED)? };
+    if generation == Generation::NONE || generation.horizon_number() != horizon {
+        return Err(MALFORMED);
+    }
+    Ok((generation, packed as u8 & 3))
 }
 
 #[inline(always)]

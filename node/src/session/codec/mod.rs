@@ -1,4 +1,4 @@
-//! The canonical encoding of a session, version 1. Equal states have equal bytes.
+//! The canonical encoding of a session. Equal states have equal bytes.
 //!
 //! Numbers are varints. All origins of a record stand in one table, the creator
 //! first, and are named by index. Creation is relative to the start of 2026,
@@ -6,8 +6,9 @@
 //! each name says whether another one follows.
 //!
 //! ```text
-//! record    = flags namespace origins created lifetime idle-timeout (content | revocation)
+//! record    = flags [generation] namespace origins created lifetime idle-timeout (content | revocation)
 //! flags     = version:4 unit-of-lifetime-and-idle-timeout:2 complete:1 revoked:1
+//! generation = (horizon-number+1 | 0 epoch) renewal:* tag:2, in version 2 only
 //! origins   = { replica:* more:1, incarnation }
 //! stamp     = ms:* has-counter:1 [counter]
 //! content   = sections [last-seen] [lapse] [register of ids] [replays] [register of auth] [{ name register }] [{ name counter }] [{ name set }]
@@ -46,8 +47,10 @@ pub(crate) use shape::{Own, Shape, split};
 
 use super::Session;
 
-/// The version that is written, and the only one that is read.
+/// The version of records without a generation, which every release reads.
 const VERSION: u8 = 1;
+/// Since format 6.
+const VERSION_WITH_GENERATION: u8 = 2;
 
 /// The name under which a changed idle time-out stands among the attributes. No attribute can have
 /// it, and it is the first in order. Nodes of the first release, which do not know what it means,

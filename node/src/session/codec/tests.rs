@@ -26,14 +26,20 @@ fn any_birth() -> impl Strategy<Value = Birth> {
     let time =
         || prop_oneof![any::<u64>(), (0..100_000_u64).prop_map(|minutes| minutes * 60_000), 0..9_000_u64];
     let origin = (any::<u16>(), any::<u32>()).prop_map(|(replica, incarnation)| origin(replica, incarnation));
-    (".{0,4}", any::<u64>(), origin, time(), time()).prop_map(|(namespace, hlc, origin, deadline, idle)| {
-        Birth {
+    let horizon = (0..4_000_000_000_000_u64)
+        .prop_map(|now_ms| crate::session::Generation::NONE.recreated(now_ms).epoch);
+    let reused = (prop_oneof![any::<u64>(), horizon], 1..=u32::MAX, 0..4_u8);
+    let generation = prop_oneof![Just((0, 0, 0)), reused];
+    (".{0,4}", any::<u64>(), origin, time(), time(), generation).prop_map(
+        |(namespace, hlc, origin, deadline, idle, (epoch, renewal, tag))| Birth {
             namespace: namespace.as_str().into(),
             created: Stamp { hlc, origin },
             absolute_deadline_ms: (hlc >> 16).wrapping_add(deadline),
             idle_timeout_ms: idle,
-        }
-    })
+            generation: crate::session::Generation { epoch, renewal },
+            tag,
+        },
+    )
 }
 
 fn mutate(record: &Bytes, edits: &[(prop::sample::Index, u8, u8)]) -> Bytes {

@@ -142,6 +142,8 @@ pub(crate) fn birth(creator: Origin) -> Birth {
         created: Stamp { hlc: CREATED_MS << 16, origin: creator },
         absolute_deadline_ms: CREATED_MS + 12 * 3_600_000,
         idle_timeout_ms: 30 * 60_000,
+        generation: crate::session::Generation::NONE,
+        tag: 0,
     }
 }
 

@@ -45,10 +45,27 @@ fn limited_births() -> impl Strategy<Value = Birth> {
         created: super::Stamp { hlc, origin: history::origin(id, 1) },
         absolute_deadline_ms,
         idle_timeout_ms,
+        generation: super::Generation::NONE,
+        tag: 0,
     })
 }
 
 proptest! {
+    #[test]
+    fn merging_generations_is_a_join(
+        history in history(),
+        picks in any::<[prop::sample::Index; 3]>(),
+        births in [limited_births(), limited_births(), limited_births()],
+        generations in [(0..2_u64, 0..3_u32), (0..2_u64, 0..3_u32), (0..2_u64, 0..3_u32)],
+    ) {
+        let mut of = three(&World::run(&history), &picks);
+        for ((session, birth), (epoch, renewal)) in of.iter_mut().zip(births).zip(generations) {
+            session.birth = Birth { generation: super::Generation { epoch, renewal }, ..birth };
+        }
+        let [a, b, c] = of;
+        lawful(&a, &b, &c, Session::merge)?;
+    }
+
     #[test]
     fn merging_sessions_is_a_join(history in history(), picks in any::<[prop::sample::Index; 3]>()) {
         let [a, b, c] = three(&World::run(&history), &picks);

@@ -20,8 +20,9 @@ use super::{Batch, Store, StoreError, Tree};
 /// The format of all that is in the store, named in [`FormatVersion`]. A release opens its own and all earlier ones.
 ///
 /// 4 was that of stores with a key of their own ([`WrappedKeys`]). 5 has [`Tree::Deltas`], without which an earlier release
-/// would read large sessions as they once were, and applies large batches in smaller pieces.
-pub const FORMAT_VERSION: u32 = 5;
+/// would read large sessions as they once were, and applies large batches in smaller pieces. 6 has records with a
+/// generation, which an earlier release cannot decode.
+pub const FORMAT_VERSION: u32 = 6;
 
 /// The version byte of every value so far.
 pub const VALUE_VERSION: u8 = 1;

@@ -20,6 +20,8 @@ fn create_makes_a_complete_session_that_is_its_own_fragment() {
         created: stamp(T0_MS),
         absolute_deadline_ms: T0_MS + LIFE_MS,
         idle_timeout_ms: IDLE_MS,
+        generation: crate::session::Generation::NONE,
+        tag: 0,
     };
     let mut expected = Session::new(birth);
     let Root::Live(body) = &mut expected.root else { panic!("it is live") };

@@ -19,12 +19,9 @@ fn applied(patch: &Patch, record: &Bytes) -> Bytes {
 
 /// What an update makes as a patch, if it is one.
 fn patch_of(record: &Bytes, update: &Update, ctx: &StepContext<'_>) -> Option<Overwrite> {
-    overwrite(
-        SessionView::open(record, &DecodeLimits::default()).unwrap(),
-        &overwritten(update)?,
-        update,
-        ctx,
-    )
+    let command = Command::Update(update.clone());
+    let view = SessionView::open(record, &DecodeLimits::default()).unwrap();
+    overwrite(view, &overwritten(&command)?, &command, ctx)
 }
 
 fn updates() -> impl Strategy<Value = Update> {

@@ -10,11 +10,8 @@ mod pickle;
 mod tests;
 
 use serde_json::Value;
-use sojourn_proto::session::v1 as pb;
-use sojourn_proto::session::v1::value::Kind;
 
-use super::content::{VALUE, bytes_of};
-use super::document::may_be_json;
+use super::json::may_be_json;
 
 /// Where a path ends at an object, this field of it has the name, as in Spring Security's `User`.
 const USERNAME: &str = "username";
@@ -25,24 +22,16 @@ const NAME_KEY: &str = "nameAttributeKey";
 const SAML_NAME: &str = "name";
 const SAML_INDEXES: &str = "sessionIndexes";
 
-/// Who is logged in after these changes, if they tell it: nobody is an empty name. `path` says where it stands.
-pub(super) fn principal(path: &[String], changes: &pb::Changes) -> Option<String> {
-    let (first, rest) = path.split_first()?;
-    let (value, rest) = match (changes.set_attributes.get(VALUE), changes.set_attributes.get(first)) {
-        (Some(whole), _) => (whole, path),
-        (None, Some(member)) => (member, rest),
-        (None, None) => return changes.remove_attributes.contains(first).then(String::new),
-    };
-    let bytes = bytes_of(value);
-    let is_serialized = bytes.starts_with(java::MAGIC) || matches!(value.kind, Some(Kind::Json(_)));
-    if rest.is_empty() && !is_serialized {
+/// As [`name_in`] for the field of a hash, which may also be the plain name.
+pub(super) fn name_in_field(bytes: &[u8], path: &[String]) -> Option<String> {
+    if path.is_empty() && !bytes.starts_with(java::MAGIC) {
         String::from_utf8(bytes.into()).ok()
     } else {
-        name_in(&bytes, rest)
+        name_in(bytes, path)
     }
 }
 
-/// As [`principal`], by the path within one value.
+/// The user that a value names at a path; empty for nobody. `None` if the value cannot be read.
 pub(super) fn name_in(bytes: &[u8], path: &[String]) -> Option<String> {
     match path {
         // So Spring removes an attribute.

@@ -1,16 +1,17 @@
 //! Users in the sessions of Django and Spring.
 
-use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::redis::keyspace::rules::Rules;
+use crate::redis::rules::Rules;
+use crate::service::keys::VALUE;
 
 /// A key, and the attribute that its library writes.
 type Place = (&'static str, &'static str);
 
-const DJANGO: Place = (":1:django.contrib.sessions.cacheabc", VALUE);
-const SPRING: Place = ("spring:session:sessions:abc", "sessionAttr:SPRING_SECURITY_CONTEXT");
+const DJANGO: Place = (":1:django.contrib.sessions.cache0123456789abcdefghijklmnopqrstuv", VALUE);
+const SPRING: Place =
+    ("spring:session:sessions:0b5b0a3e-3a0c-4f0b-9e0a-6d1c1c1c1c1c", "sessionAttr:SPRING_SECURITY_CONTEXT");
 const OWN_NAMESPACE: Place = ("shop:sessions:0b5b0a3e-3a0c-4f0b-9e0a-6d1c1c1c1c1c", SPRING.1);
 
 const SAMPLES: [(Place, &[u8], &str); 10] = [
@@ -27,10 +28,13 @@ const SAMPLES: [(Place, &[u8], &str); 10] = [
 ];
 
 fn user((key, attribute): Place, value: &[u8]) -> Option<String> {
-    let value = pb::Value { kind: Some(Kind::Data(Bytes::copy_from_slice(value))) };
-    let changes =
-        pb::Changes { set_attributes: [(attribute.to_owned(), value)].into(), ..pb::Changes::default() };
-    principal(&Rules::new(&[]).of(key.as_bytes()).principal, &changes)
+    let rules = Rules::new(&[]);
+    let is_string = attribute == VALUE;
+    let path = rules.principal_path(key.as_bytes(), is_string.then_some(value));
+    if is_string {
+        return name_in(value, path);
+    }
+    name_in_field(value, path.strip_prefix(&[attribute.to_owned()])?)
 }
 
 #[test]

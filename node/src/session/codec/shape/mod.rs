@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::origins::Origins;
 use super::read::Reader;
 use super::write::Writer;
-use super::{DecodeError, EPOCH_MS, Section, VERSION, head};
+use super::{DecodeError, EPOCH_MS, Section, head};
 use crate::session::hlc::from_wall_ms;
 
 /// The longest shape, in bytes. Fragments beyond it have none.
@@ -143,7 +143,9 @@ const SHAPELESS: DecodeError = DecodeError::Malformed("a fragment without a shap
 impl<'a> Walk<'a> {
     fn head(&mut self) -> Result<(), DecodeError> {
         let flags = self.reader.byte()?;
-        if flags >> head::VERSION_SHIFT != VERSION || flags & head::REVOKED != 0 {
+        let (generation, _) = head::read_generation(&mut self.reader, flags)?;
+        // The epoch of a delete is unique, so its shape would only evict shapes that repeat.
+        if generation.horizon_number().is_none() || flags & head::REVOKED != 0 {
             return Err(SHAPELESS);
         }
         self.reader.str()?;

@@ -1,0 +1,154 @@
+//! What the commands of one connection share while they run concurrently, and how they reach the request service.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::channels::Channels;
+use super::commands::Command;
+use super::discards::DiscardLog;
+use super::error::Answer;
+use super::events::Events;
+use super::keyspace::{Effects, Planner, Reads, Transaction};
+use super::protocol::{Limits, Reply};
+use super::rules::{Families, Rules};
+use super::script::Scripts;
+use crate::access::{Caller, Role};
+use crate::env::Environment;
+use crate::service::Permit;
+use crate::service::keys::{Context, Decision, KeyAccess, Keys, Opened, Wait};
+
+/// How many databases there are, from 0.
+pub(super) const DATABASES: u32 = 16;
+
+/// What all connections of a node share.
+pub(super) struct Shared {
+    pub(super) keys: Arc<Keys>,
+    pub(super) env: Environment,
+    pub(super) rules: Rules,
+    pub(super) families: Mutex<Families>,
+    pub(super) discards: DiscardLog,
+    /// By database.
+    pub(super) namespaces: Vec<String>,
+    pub(super) channels: Arc<Channels>,
+    pub(super) events: Events,
+    pub(super) scripts: Scripts,
+    /// That of the user `default`.
+    pub(super) password: Option<String>,
+    /// The passwords of all other users.
+    pub(super) users: BTreeMap<String, String>,
+    pub(super) limits: Limits,
+}
+
+/// A connection as one user in one database.
+#[derive(Clone)]
+pub(super) struct Client {
+    pub(super) shared: Arc<Shared>,
+    pub(super) caller: Caller,
+    pub(super) database: u32,
+    pub(super) reads: Arc<Mutex<Reads>>,
+}
+
+/// The key versions that `WATCH` has noted, by name.
+pub(super) type Watched = BTreeMap<Bytes, u64>;
+
+impl Client {
+    pub(super) fn new(shared: Arc<Shared>, caller: Caller) -> Self {
+        Self { shared, caller, database: 0, reads: Arc::default() }
+    }
+
+    pub(super) fn in_database(&self, database: u32) -> Self {
+        Self { database, ..self.clone() }
+    }
+
+    pub(super) fn namespace(&self) -> &str {
+        self.shared.namespaces.get(self.database as usize).map_or("", String::as_str)
+    }
+
+    /// Admits one command.
+    #[inline]
+    pub(super) fn permit(&self, command: &'static str, role: Role) -> Answer<Permit<'_>> {
+        Ok(Permit::request(&self.caller, command, role, self.namespace())?)
+    }
+
+    #[inline]
+    pub(super) fn planner(&self) -> Planner<'_> {
+        Planner {
+            rules: &self.shared.rules,
+            families: &self.shared.families,
+            reads: &self.reads,
+            database: self.database,
+            emits_events: self.shared.events.are_heard(),
+            effects: Effects::default(),
+        }
+    }
+
+    pub(super) fn count(&self, command: Command, reply: &Reply) {
+        self.shared.keys.counters().redis().add_command(command.index, matches!(reply, Reply::Error(_)));
+    }
+
+    /// Reports what a committed transaction did.
+    #[inline]
+    pub(super) fn report(&self, effects: Effects) {
+        let shared = &self.shared;
+        for rule in effects.discarded {
+            shared.discards.record(rule, shared.keys.counters(), shared.env.clock.monotonic());
+        }
+        for name in effects.deleted {
+            shared.events.deleted(self.database, &name);
+        }
+        for (name, at_ms) in effects.expiring {
+            shared.events.will_expire(self.database, name, at_ms);
+        }
+    }
+
+    /// Runs `run` atomically on some keys. It may be called several times; the result is that of the last call. If it
+    /// fails or a watched key has changed, nothing is written, and the latter returns `None`.
+    pub(super) async fn transact<T: Send>(
+        &self,
+        permit: &Permit<'_>,
+        names: impl IntoIterator<Item = Bytes>,
+        (access, wait): (KeyAccess, Option<Wait>),
+        watched: &Watched,
+        mut run: impl FnMut(&mut Transaction<'_>) -> Answer<T> + Send,
+    ) -> Answer<Option<T>> {
+        let names: BTreeSet<Bytes> = names.into_iter().chain(watched.keys().cloned()).collect();
+        let mut result = Ok(None);
+        let mut effects = Effects::default();
+        let decide = |keys: Vec<(&[u8], Opened<'_>)>, context: &Context<'_>| {
+            let mut planner = self.planner();
+            let mut decision = Decision::Commit(Vec::new());
+            let has_changed = |(name, opened): &(&[u8], Opened<'_>)| {
+                watched.get(*name).is_some_and(|seen| *seen != opened.version())
+            };
+            result = match keys.iter().any(has_changed) {
+                true => Ok(None),
+                false => Transaction::open(keys, context).and_then(|mut transaction| {
+                    let outcome = run(&mut transaction)?;
+                    decision = transaction.finish(&mut planner);
+                    Ok(Some(outcome))
+                }),
+            };
+            effects = planner.effects;
+            decision
+        };
+        self.shared.keys.execute(permit, names.into_iter().collect(), access, wait, decide).await?;
+        self.report(effects);
+        result
+    }
+
+    /// The current versions of some keys.
+    pub(super) async fn versions(&self, permit: &Permit<'_>, names: BTreeSet<Bytes>) -> Answer<Watched> {
+        let mut versions = Watched::new();
+        let read = |keys: Vec<(&[u8], Opened<'_>)>, _: &Context<'_>| {
+            versions =
+                keys.iter().map(|(name, opened)| (Bytes::copy_from_slice(name), opened.version())).collect();
+            Decision::Commit(Vec::new())
+        };
+        let access = KeyAccess { writes: false, looks_up: false, locks_first: false };
+        self.shared.keys.execute(permit, names.into_iter().collect(), access, None, read).await?;
+        Ok(versions)
+    }
+}

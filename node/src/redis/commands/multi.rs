@@ -1,0 +1,230 @@
+//! `MULTI`, `EXEC` and `WATCH`.
+//!
+//! The commands on keys and the scripts of a block run as one transaction. Commands that touch no key, such as `PUBLISH`,
+//! run after its commit. `SELECT` and the commands about a whole database split the block into several transactions.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::scripts::declared_keys;
+use super::{Args, Command, Evaluation, Kind, borrowed};
+use crate::access::Role;
+use crate::redis::client::{Client, Watched};
+use crate::redis::connection::Connection;
+use crate::redis::error::{Answer, error};
+use crate::redis::keyspace::Transaction;
+use crate::redis::protocol::Reply;
+use crate::service::keys::KeyAccess;
+
+const COMMANDS_MAX: usize = 10_000;
+const BYTES_MAX: usize = 16 << 20;
+const WATCHED_KEYS_MAX: usize = 10_000;
+/// How often the scripts of a transaction may list keys.
+const LISTINGS_MAX: usize = 256;
+
+type Queued = (Command, Vec<Bytes>);
+
+/// The transaction state of a connection.
+#[derive(Default)]
+pub(in crate::redis) struct Multi {
+    queue: Option<Queue>,
+    /// By database.
+    watched: BTreeMap<u32, Watched>,
+}
+
+#[derive(Default)]
+struct Queue {
+    commands: Vec<Queued>,
+    bytes: usize,
+    is_rejected: bool,
+}
+
+impl Multi {
+    pub(in crate::redis) fn is_open(&self) -> bool {
+        self.queue.is_some()
+    }
+
+    pub(in crate::redis) fn unwatch(&mut self) {
+        self.watched.clear();
+    }
+
+    /// Notes that a command was rejected before it could be queued, and returns its reply.
+    pub(in crate::redis) fn reject(&mut self, args: Args<'_>, error: Reply) -> Reply {
+        let is_exec = args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"exec"));
+        match (&error, &mut self.queue) {
+            (Reply::Error(message), queue) if is_exec => {
+                if queue.is_some() {
+                    *self = Self::default();
+                }
+                Reply::Error(format!(
+                    "EXECABORT Transaction discarded because of: {}",
+                    message.trim_start_matches("ERR ")
+                ))
+            }
+            (_, Some(queue)) => {
+                *queue = Queue { is_rejected: true, ..Queue::default() };
+                error
+            }
+            _ => error,
+        }
+    }
+
+    pub(in crate::redis) fn queue(&mut self, client: &Client, command: Command, parts: Vec<Bytes>) -> Reply {
+        let Some(queue) = &mut self.queue else { return Reply::Nil };
+        queue.bytes += parts.iter().map(|part| part.len() + size_of::<Bytes>()).sum::<usize>();
+        let admitted = match &command.spec().kind {
+            _ if queue.commands.len() >= COMMANDS_MAX || queue.bytes > BYTES_MAX => error(format!(
+                "ERR a transaction may have at most {COMMANDS_MAX} commands and {BYTES_MAX} bytes"
+            )),
+            Kind::Subscription => error("ERR Command not allowed inside a transaction"),
+            // Each command counts against the rate limit. `EXEC` checks the grants again, in the database of that moment.
+            Kind::Keys(on_keys) => client.permit(command.spec().name, on_keys.role()).map(drop),
+            _ => Ok(()),
+        };
+        match admitted {
+            Ok(()) if queue.is_rejected => {}
+            Ok(()) => queue.commands.push((command, parts)),
+            Err(error) => return self.reject(&[], error),
+        }
+        Reply::word("QUEUED")
+    }
+}
+
+impl Connection {
+    pub(in crate::redis) async fn of_multi(&mut self, name: &str, parts: &[Bytes]) -> Answer {
+        match (name, self.multi.is_open()) {
+            ("multi", true) => error("ERR MULTI calls can not be nested"),
+            ("multi", false) => {
+                self.multi.queue = Some(Queue::default());
+                Ok(Reply::OK)
+            }
+            ("watch", true) => error("ERR WATCH inside MULTI is not allowed"),
+            ("watch", false) => self.watch(parts).await,
+            (_, false) => error(format!("ERR {} without MULTI", name.to_uppercase())),
+            ("discard", true) => {
+                self.multi = Multi::default();
+                Ok(Reply::OK)
+            }
+            (_, true) => match std::mem::take(&mut self.multi) {
+                Multi { queue: Some(queue), watched } if !queue.is_rejected => {
+                    self.exec(&queue.commands, watched).await
+                }
+                _ => error("EXECABORT Transaction discarded because of previous errors."),
+            },
+        }
+    }
+
+    async fn watch(&mut self, names: &[Bytes]) -> Answer {
+        let watched = self.multi.watched.values().flat_map(Watched::keys).chain(names);
+        let (count, bytes) = watched.fold((0, 0), |(count, bytes), name| (count + 1, bytes + name.len()));
+        if count > WATCHED_KEYS_MAX || bytes > BYTES_MAX {
+            return error(format!(
+                "ERR a connection may watch at most {WATCHED_KEYS_MAX} keys with {BYTES_MAX} bytes of names"
+            ));
+        }
+        let permit = self.client.permit("watch", Role::Read)?;
+        let versions = self.client.versions(&permit, names.iter().cloned().collect()).await?;
+        let watched = self.multi.watched.entry(self.client.database).or_default();
+        for (name, version) in versions {
+            watched.entry(name).or_insert(version);
+        }
+        Ok(Reply::OK)
+    }
+
+    async fn exec(&mut self, mut commands: &[Queued], mut watched: BTreeMap<u32, Watched>) -> Answer {
+        let mut watched_here = watched.remove(&self.client.database).unwrap_or_default();
+        for (database, seen) in watched {
+            let client = self.client.in_database(database);
+            if client.versions(&client.permit("exec", Role::Read)?, seen.keys().cloned().collect()).await?
+                != seen
+            {
+                return Ok(Reply::NilArray);
+            }
+        }
+        let mut replies = Vec::with_capacity(commands.len());
+        while !commands.is_empty() || !watched_here.is_empty() {
+            let splits =
+                |(command, _): &Queued| matches!(command.kind, Kind::Database) || command.name == "select";
+            let atomic = commands.iter().position(splits).unwrap_or(commands.len());
+            let mut results = match self
+                .run_atomically("exec", &commands[..atomic], &std::mem::take(&mut watched_here))
+                .await
+            {
+                Ok(Some(results)) => results.into_iter(),
+                Ok(None) => return Ok(Reply::NilArray),
+                Err(error) if replies.is_empty() => return Err(error),
+                // Earlier parts are committed, so the client needs their replies.
+                Err(error) => vec![error; atomic].into_iter(),
+            };
+            let (part, rest) = commands.split_at(commands.len().min(atomic + 1));
+            for (command, parts) in part {
+                let reply = match command.kind {
+                    Kind::Keys(_) | Kind::Eval => results.next().unwrap_or(Reply::Nil),
+                    _ => self.run(*command, parts).await.unwrap_or_else(|error| error),
+                };
+                self.client.count(*command, &reply);
+                replies.push(reply);
+            }
+            commands = rest;
+        }
+        Ok(Reply::Array(replies))
+    }
+
+    /// Runs one command as a transaction of its own.
+    pub(in crate::redis) async fn run_alone(&mut self, command: Command, parts: &[Bytes]) -> Answer {
+        let replies =
+            self.run_atomically(command.spec().name, &[(command, parts.to_vec())], &Watched::new()).await?;
+        Ok(replies.and_then(|mut replies| replies.pop()).unwrap_or(Reply::Nil))
+    }
+
+    /// The replies of the commands on keys and of the scripts. `None`: a watched key has changed.
+    async fn run_atomically(
+        &mut self,
+        name: &'static str,
+        commands: &[Queued],
+        watched: &Watched,
+    ) -> Answer<Option<Vec<Reply>>> {
+        let commands =
+            commands.iter().filter(|(command, _)| matches!(command.kind, Kind::Keys(_) | Kind::Eval));
+        let commands: Vec<_> = commands.map(|(command, parts)| (*command, borrowed(parts))).collect();
+        if commands.is_empty() && watched.is_empty() {
+            return Ok(Some(Vec::new()));
+        }
+        let mut names = Vec::new();
+        let mut access = KeyAccess { writes: false, looks_up: false, locks_first: true };
+        for (command, args) in &commands {
+            match &command.kind {
+                Kind::Keys(on_keys) => names.extend(on_keys.keys(args).map(Bytes::copy_from_slice)),
+                _ => names.extend(
+                    declared_keys(args).unwrap_or_default().0.iter().map(|name| Bytes::copy_from_slice(name)),
+                ),
+            }
+            access.writes |= !matches!(&command.kind, Kind::Keys(on_keys) if !on_keys.access.writes);
+        }
+        self.finish_reads_of(&names).await;
+        let client = &self.client;
+        let permit = client.permit(name, Role::Read)?;
+        let mut evaluation = Evaluation::new(client, &permit);
+        for _ in 0..=LISTINGS_MAX {
+            let run = |keys: &mut Transaction<'_>| {
+                evaluation.restart();
+                let mut replies = Vec::with_capacity(commands.len());
+                for (command, args) in &commands {
+                    let reply = evaluation.run(keys, *command, args);
+                    keys.charge(reply.bytes())?;
+                    replies.push(reply);
+                }
+                if evaluation.needs_listing() { Err(Reply::Nil) } else { Ok(replies) }
+            };
+            let outcome = client.transact(&permit, names.clone(), (access, None), watched, run).await;
+            if !evaluation.fetch_listing().await {
+                if matches!(outcome, Ok(Some(_))) {
+                    evaluation.publish();
+                }
+                return outcome;
+            }
+        }
+        error(format!("ERR a script may call KEYS, SCAN and DBSIZE at most {LISTINGS_MAX} times"))
+    }
+}

@@ -1,0 +1,81 @@
+//! PURE. Errors raised inside a script, and the replies that they become.
+
+use mlua::{Lua, Value};
+
+/// The chunk name that Redis gives to every script.
+pub(super) const SOURCE: &str = "@user_script";
+
+/// An error with a Redis error code, such as `WRONGTYPE`. It reaches the client unchanged.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct CodedError(String);
+
+pub(super) fn coded(message: impl Into<String>) -> mlua::Error {
+    mlua::Error::external(CodedError(message.into()))
+}
+
+/// An error of a library function. Like Lua's own errors, it starts with the caller's position.
+pub(super) fn located(lua: &Lua, message: impl std::fmt::Display) -> mlua::Error {
+    mlua::Error::runtime(match script_line(lua, 1) {
+        Some(line) => format!("user_script:{line}: {message}"),
+        None => message.to_string(),
+    })
+}
+
+/// The current line of a stack frame, if the frame belongs to the script.
+fn script_line(lua: &Lua, level: usize) -> Option<usize> {
+    lua.inspect_stack(level, |frame| {
+        frame.current_line().filter(|_| frame.source().source.as_deref() == Some(SOURCE))
+    })?
+}
+
+/// The message of an error, without the traceback that mlua adds.
+pub(super) fn message(error: &mlua::Error) -> String {
+    match error {
+        mlua::Error::CallbackError { cause, .. } => message(cause),
+        mlua::Error::RuntimeError(text)
+        | mlua::Error::MemoryError(text)
+        | mlua::Error::SyntaxError { message: text, .. } => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+fn is_coded(error: &mlua::Error) -> bool {
+    match error {
+        mlua::Error::CallbackError { cause, .. } => is_coded(cause),
+        other => other.downcast_ref::<CodedError>().is_some(),
+    }
+}
+
+/// What `pcall` returns for a caught error: as in Redis 7.0, errors of commands are plain strings.
+pub(super) fn caught(lua: &Lua, error: Value) -> mlua::Result<Value> {
+    match &error {
+        Value::Error(error) => lua.create_string(message(error)).map(Value::String),
+        Value::Table(table) => match table.raw_get("err")? {
+            text @ Value::String(_) => Ok(text),
+            _ => Ok(error),
+        },
+        _ => Ok(error),
+    }
+}
+
+/// The message handler for uncaught errors. Returns the error reply's text and the script's current line.
+pub(super) fn uncaught(lua: &Lua, error: Value) -> mlua::Result<mlua::Table> {
+    /// Library functions add only a few frames above the script's own.
+    const FRAMES_MAX: usize = 8;
+
+    let text = match &error {
+        Value::Error(error) if is_coded(error) => message(error),
+        Value::Error(error) => format!("ERR {}", message(error)),
+        Value::Table(table) => match lua.coerce_string(table.raw_get("err")?)? {
+            Some(text) => text.to_string_lossy(),
+            None => "ERR unknown error".to_owned(),
+        },
+        Value::String(text) => format!("ERR {}", text.to_string_lossy()),
+        other => format!("ERR {}", other.to_string()?),
+    };
+    let report = lua.create_table()?;
+    report.raw_set("text", text)?;
+    report.raw_set("line", (1..=FRAMES_MAX).find_map(|level| script_line(lua, level)))?;
+    Ok(report)
+}

@@ -1,0 +1,59 @@
+//! The libraries that Redis adds to Lua.
+
+mod arguments;
+mod bit;
+mod cjson;
+mod cmsgpack;
+mod random;
+mod redis;
+mod structs;
+
+use mlua::{IntoLuaMulti, Lua, Table};
+
+use super::{MEMORY_BYTES_MAX, failure};
+use arguments::Arguments;
+pub(super) use random::reset;
+
+/// Limit on the values that one library function returns: mlua can reference only about 8,000 Lua objects.
+const RESULTS_MAX: usize = 4_000;
+
+/// Returns the libraries by their global names.
+pub(super) fn create_all(lua: &Lua) -> mlua::Result<Table> {
+    let math: Table = lua.globals().get("math")?;
+    random::install(lua, &math)?;
+    lua.create_table_from([
+        ("bit", bit::create(lua)?),
+        ("cjson", cjson::create(lua)?),
+        ("cmsgpack", cmsgpack::create(lua)?),
+        ("math", math),
+        ("redis", redis::create(lua)?),
+        ("struct", structs::create(lua)?),
+    ])
+}
+
+fn define<R: IntoLuaMulti>(
+    lua: &Lua,
+    library: &Table,
+    name: &'static str,
+    body: impl Fn(&Lua, &Arguments<'_>) -> mlua::Result<R> + 'static,
+) -> mlua::Result<()> {
+    let function = lua.create_function(move |lua, values| body(lua, &Arguments::new(lua, name, values)))?;
+    library.raw_set(name, function)
+}
+
+/// Checks the size of an encoder's buffer, which Lua's memory limit does not cover.
+fn check_buffer(lua: &Lua, bytes: usize) -> mlua::Result<()> {
+    if bytes > MEMORY_BYTES_MAX { Err(failure::located(lua, "not enough memory")) } else { Ok(()) }
+}
+
+/// If all keys are positive integers, returns the highest key and the number of keys.
+fn array_shape(table: &Table) -> mlua::Result<Option<(usize, usize)>> {
+    let mut highest = 0;
+    let mut count = 0;
+    for entry in table.pairs::<mlua::Value, mlua::Value>() {
+        let Some(index) = entry?.0.as_usize().filter(|index| *index > 0) else { return Ok(None) };
+        highest = highest.max(index);
+        count += 1;
+    }
+    Ok(Some((highest, count)))
+}

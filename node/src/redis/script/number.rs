@@ -1,0 +1,27 @@
+//! PURE. Lua numbers, converted as Redis's C code converts them.
+
+/// Formats like `printf("%.{digits}g")`.
+pub(super) fn format_general(number: f64, digits: usize) -> String {
+    if number.is_nan() {
+        return if number.is_sign_negative() { "-nan" } else { "nan" }.to_owned();
+    }
+    let scientific = format!("{number:.*e}", digits - 1);
+    // Infinity has no exponent.
+    let Some((mantissa, exponent)) = scientific.split_once('e') else { return scientific };
+    let exponent: isize = exponent.parse().unwrap_or(0);
+    if (-4..digits.cast_signed()).contains(&exponent) {
+        let decimals = (digits - 1).saturating_add_signed(-exponent);
+        trim_fraction(&format!("{number:.decimals$}")).to_owned()
+    } else {
+        format!("{}e{exponent:+03}", trim_fraction(mantissa))
+    }
+}
+
+fn trim_fraction(decimal: &str) -> &str {
+    if decimal.contains('.') { decimal.trim_end_matches('0').trim_end_matches('.') } else { decimal }
+}
+
+/// Drops the fraction. NaN and numbers out of range become `i64::MIN`, as in Redis on x86-64.
+pub(super) fn truncate(number: f64) -> i64 {
+    if number < i64::MAX as f64 { number as i64 } else { i64::MIN }
+}

@@ -1,0 +1,162 @@
+//! Requests about Redis keys. A region serves them like one server.
+//!
+//! The front end supplies a function from records to writes, and this module runs it atomically:
+//!
+//! | part | job |
+//! |---|---|
+//! | `attempt` | runs it synchronously on one key, or reports what it must wait for |
+//! | `transaction` | does the waiting: reads or locks the keys at their owners, runs it, and commits |
+//! | `route`, `wire` | get an operation to the owner of a partition |
+//! | `owner`, `locks` | the owner's side of those operations |
+//! | `write` | authorizes, applies and acknowledges writes, for both `attempt` and `owner` |
+//! | `record`, `limits`, `name` | what the function sees of a key |
+//! | `format`, `legacy` | data and nodes of the last release |
+//! | `scan`, `upkeep` | whole databases |
+
+mod attempt;
+mod format;
+mod legacy;
+mod limits;
+mod locks;
+mod name;
+mod owner;
+mod record;
+mod route;
+mod scan;
+mod transaction;
+mod upkeep;
+mod wire;
+mod write;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+pub(crate) use attempt::{Attempt, Batch, Wait};
+pub(crate) use limits::KeyLimits;
+pub(crate) use record::{Context, KEY, LiveKey, MEMBERS, Opened, SET, VALUE};
+pub(crate) use scan::Scanned;
+pub(crate) use transaction::Decision;
+pub(crate) use write::Unacknowledged;
+
+use self::locks::Locks;
+use super::{IdSeal, Permit};
+use crate::access::{Access, Caller, Role};
+use crate::coordinator::{Coordinator, Deadline, ReceiptWait, WriteOptions};
+use crate::replication::Replication;
+use crate::session::{Key, SessionLimits};
+use crate::status::{Failure, Reason};
+use crate::telemetry::Counters;
+
+pub(crate) use crate::coordinator::KeyStatus;
+pub(crate) use crate::engine::PREFETCH_CALLS;
+
+/// How a request uses its keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeyAccess {
+    /// It may write, so it runs at the owner.
+    pub(crate) writes: bool,
+    /// It is a read command, so a key that this region does not know is looked up in the others.
+    pub(crate) looks_up: bool,
+    /// It is expensive or should not be repeated, so its keys are locked before it runs.
+    pub(crate) locks_first: bool,
+}
+
+/// What [`Keys`] is built on.
+pub(crate) struct KeysParts {
+    pub(crate) coordinator: Arc<Coordinator>,
+    pub(crate) replication: Arc<Replication>,
+    pub(crate) access: Arc<Access>,
+    /// The secret of [`Key::global`].
+    pub(crate) key_secret: [u8; 32],
+    /// The secret that new IDs are hashed with, and those that older keys may have been hashed with.
+    pub(crate) id_secrets: ([u8; 32], Vec<[u8; 32]>),
+}
+
+/// Serves Redis keys for the clients of this node, and as the owner of partitions for the other nodes.
+pub struct Keys {
+    coordinator: Arc<Coordinator>,
+    replication: Arc<Replication>,
+    access: Arc<Access>,
+    id_secret: [u8; 32],
+    previous_id_secrets: Vec<[u8; 32]>,
+    id_seal: IdSeal,
+    locks: Locks,
+    /// See `format`.
+    format_marker: Key,
+    has_generations: AtomicBool,
+    record_limits: Arc<SessionLimits>,
+}
+
+impl Keys {
+    pub(crate) fn new(parts: KeysParts) -> Arc<Self> {
+        let (id_secret, previous_id_secrets) = parts.id_secrets;
+        let keys = Arc::new(Self {
+            id_seal: IdSeal::new(&parts.key_secret, parts.coordinator.env.rng.clone()),
+            locks: Locks::new(parts.coordinator.env.clock.clone()),
+            coordinator: parts.coordinator,
+            replication: parts.replication,
+            access: parts.access,
+            id_secret,
+            previous_id_secrets,
+            format_marker: format::marker(&parts.key_secret),
+            has_generations: AtomicBool::new(false),
+            record_limits: Arc::new(limits::of_records()),
+        });
+        keys.replication.set_key_handler(&keys);
+        keys.start_upkeep();
+        keys
+    }
+
+    /// A client by the name that it has logged in with.
+    pub(crate) fn client(&self, name: &str) -> Caller {
+        self.access.client(name)
+    }
+
+    /// This process, for work that no client has asked for.
+    pub(crate) fn internal_caller(&self) -> Caller {
+        self.access.caller(None)
+    }
+
+    pub(crate) fn counters(&self) -> &Arc<Counters> {
+        &self.coordinator.counters
+    }
+
+    pub(crate) fn replication(&self) -> &Arc<Replication> {
+        &self.replication
+    }
+
+    /// Fails while this node does not serve requests.
+    pub(crate) fn check_ready(&self) -> Result<(), Failure> {
+        self.coordinator.refuse_if_unready()
+    }
+
+    /// The record key under which a new Redis key is stored.
+    pub(crate) fn locate(&self, namespace: &str, name: &[u8]) -> Key {
+        Key::derive(&self.id_secret, namespace, &name::first_id(name))
+    }
+
+    /// Ends all keys of a namespace in all regions.
+    pub(crate) async fn flush(&self, permit: &Permit<'_>) -> Result<(), Failure> {
+        permit.require(Role::Admin)?;
+        let entry = permit.caller().begin("EndNamespace", permit.namespace())?;
+        let end = |deadline| {
+            let options = WriteOptions::default();
+            self.coordinator.end_namespace(permit.namespace(), options, ReceiptWait::default(), deadline)
+        };
+        let ended = self.coordinator.admitted(None, end).await;
+        permit.caller().ended(entry, ended.as_ref().err().map(|failure| failure.reason().as_str()));
+        match ended {
+            // It is applied and keeps spreading. A Redis client knows nothing between success and failure.
+            Err(failure) if failure.reason() == Reason::ConsistencyNotReached => Ok(()),
+            ended => ended.map(drop),
+        }
+    }
+
+    fn deadline(&self) -> Deadline {
+        Deadline::after(None, &self.coordinator.config, &*self.coordinator.env.clock)
+    }
+
+    fn now(&self) -> std::time::Duration {
+        self.coordinator.env.clock.monotonic()
+    }
+}
