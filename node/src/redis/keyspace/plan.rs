@@ -184,6 +184,7 @@ impl Planner<'_> {
         let rule = self.rule(key.name, Some(content));
         // A statistic: under contention a key is not counted rather than delayed.
         if rule == AfterDelete::Always
+            && !self.rules.has_configured_rule(key.name)
             && let Some(mut families) = self.families.try_lock()
         {
             families.record(key.name);

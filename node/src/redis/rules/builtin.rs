@@ -1,79 +1,235 @@
-//! PURE. Recognizes the session keys of known libraries by their whole shape: a prefix, then one random ID.
+//! PURE. Recognizes the keys of session libraries.
+//!
+//! A false match silently discards an application's writes, so a rule matches a library's whole key shape or a
+//! signature in its value, never a prefix alone.
+//!
+//! Some libraries have no rule on purpose. oauth2-proxy, Authelia, gorilla's redistore, starsessions and
+//! Flask-Session up to 0.5 write the cookie's ID again after a delete, over pooled connections, so a new login
+//! cannot be told from a stale write. The keys of Gitea, Moodle and mod_auth_openidc have no distinctive prefix.
 
+use super::shape::{
+    UUID_LEN, contains, is_base64url, is_id, is_lower_alphanumeric, is_lower_hex, is_uuid, split_tail,
+};
 use crate::config::AfterDelete;
 
-/// Shorter IDs are no session IDs of any known library.
-const ID_BYTES_MIN: usize = 20;
+/// How far into a value a signature is searched for.
+const SIGNATURE_WINDOW: usize = 1024;
+/// A signature counts only if the key ends in an ID of at least this length.
+const SIGNED_ID_LEN_MIN: usize = 24;
 
+const EXPRESS_PREFIX: &[u8] = b"sess:";
+const SPRING_PREFIX: &[u8] = b"spring:session:sessions:";
+
+/// A session library with a built-in rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Library {
-    Express,
+    Aiohttp,
+    AspNetTickets,
+    BetterAuth,
     Django,
+    /// express-session and @fastify/session, which share their stores.
+    Express,
+    Flask,
+    Koa,
+    Laravel,
+    Magento,
+    MediaWiki,
+    /// The session handler of phpredis, which Nextcloud also uses.
+    Php,
+    /// The Redis stores of Rack and Rails.
+    Rack,
+    Scs,
     Spring,
-    /// Any other that generates a new ID after a logout.
-    NewIds,
-    /// Reuses the ID in the cookie, and holds one connection for a request.
-    ReusedIds,
+    Symfony,
 }
 
 impl Library {
-    /// `value` is the key's string value, if it is at hand.
-    pub(super) fn of(name: &[u8], value: Option<&[u8]>) -> Option<Self> {
-        let is_id =
-            |id: &[u8]| id.len() >= ID_BYTES_MIN && id.iter().all(is_url_safe) && !id.ends_with(b"_LOCK");
-        let after = |prefix: &str| name.strip_prefix(prefix.as_bytes()).is_some_and(is_id);
-        let ends_in = |before: &str, bytes: usize, is_valid: fn(&u8) -> bool| {
-            let split = name.len().checked_sub(bytes).map(|at| name.split_at(at));
-            split.is_some_and(|(prefix, id)| prefix.ends_with(before.as_bytes()) && id.iter().all(is_valid))
-        };
-        let is_uuid_part = |byte: &u8| byte.is_ascii_hexdigit() || *byte == b'-';
-        let has_signature = |value: &[u8]| {
-            value.starts_with(br#"{"cookie":{"#)
-                && contains(&value[..value.len().min(256)], b"\"originalMaxAge\":")
-        };
-        if after("sess:") || value.is_some_and(has_signature) && ends_in("", ID_BYTES_MIN, is_url_safe) {
-            Some(Self::Express)
-        } else if after("PHPREDIS_SESSION:") || after("sf_s") || is_laravel(name) {
-            Some(Self::ReusedIds)
-        } else if ["django.contrib.sessions.cache", "django.contrib.sessions.cached_db"]
-            .iter()
-            .any(|before| ends_in(before, 32, u8::is_ascii_alphanumeric))
-        {
-            Some(Self::Django)
-        } else if ends_in(":sessions:", 36, is_uuid_part) {
-            Some(Self::Spring)
-        } else if after("session:")
-            || after("scs:session:")
-            || ends_in("2::", 64, u8::is_ascii_hexdigit)
-            || ends_in("AuthSessionStore-", 36, is_uuid_part)
-        {
-            // Flask-Session, scs, Rack, and the login tickets of ASP.NET Core.
-            Some(Self::NewIds)
-        } else {
-            None
-        }
+    /// `value` is empty if it is unknown or not a string.
+    pub(super) fn detect(name: &[u8], value: &[u8]) -> Option<Self> {
+        by_prefix(name).or_else(|| by_suffix(name)).or_else(|| by_signature(name, value))
     }
 
     pub(super) fn logout_rule(self) -> AfterDelete {
-        if self == Self::ReusedIds { AfterDelete::IfSeenAbsent } else { AfterDelete::Never }
+        match self {
+            // These generate a new ID when the cookie's session is missing, so only a stale request writes a
+            // deleted key.
+            Self::Aiohttp
+            | Self::AspNetTickets
+            | Self::BetterAuth
+            | Self::Django
+            | Self::Express
+            | Self::Flask
+            | Self::Koa
+            | Self::Rack
+            | Self::Scs
+            | Self::Spring => AfterDelete::Never,
+            // These can keep the cookie's ID, but a PHP request has its connection to itself.
+            Self::Laravel | Self::Magento | Self::MediaWiki | Self::Php | Self::Symfony => {
+                AfterDelete::IfSeenAbsent
+            }
+        }
     }
 }
 
-pub(super) fn is_url_safe(byte: &u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')
+/// Libraries whose keys are a fixed prefix and an ID.
+fn by_prefix(name: &[u8]) -> Option<Library> {
+    let is = |prefix: &[u8], fits: fn(&[u8]) -> bool| name.strip_prefix(prefix).is_some_and(fits);
+    if is(EXPRESS_PREFIX, |id| is_id(id, 32, is_base64url)) {
+        Some(Library::Express)
+    } else if is(b"session:", |id| is_id(id, 43, is_base64url) || is_id(id, 32, is_base64url)) {
+        Some(Library::Flask)
+    } else if is(b"PHPREDIS_SESSION:", is_php_id) {
+        Some(Library::Php)
+    } else if is(b"koa:sess:", |id| is_id(id, 32, is_base64url)) {
+        Some(Library::Koa)
+    } else if is(b"scs:session:", |id| is_id(id, 43, is_base64url)) {
+        Some(Library::Scs)
+    } else if is(b"AIOHTTP_SESSION_", |id| is_id(id, 32, is_lower_hex)) {
+        Some(Library::Aiohttp)
+    } else if is(b"sf_s", is_default_php_id) {
+        Some(Library::Symfony)
+    } else if is(b"sess_", is_default_php_id) {
+        Some(Library::Magento)
+    } else {
+        None
+    }
 }
 
-fn contains(text: &[u8], part: &[u8]) -> bool {
-    text.windows(part.len()).any(|window| window == part)
+/// Any ID that PHP can be configured to generate. The alphabet has no `_`, which excludes the `_LOCK` keys.
+fn is_php_id(id: &[u8]) -> bool {
+    let in_alphabet = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b',' | b'-');
+    (22..=256).contains(&id.len()) && id.iter().all(in_alphabet)
 }
 
-/// `shop_database_`, an optional cache prefix, and 40 letters and digits. Cached data may end in a hash of 40 digits.
+/// The IDs of PHP's defaults and of its sample `php.ini`, for prefixes too short to be distinctive.
+fn is_default_php_id(id: &[u8]) -> bool {
+    matches!(id.len(), 26 | 32) && id.iter().all(is_lower_alphanumeric)
+}
+
+/// Libraries whose keys start with a name that the application chooses and end in a marker and an ID.
+fn by_suffix(name: &[u8]) -> Option<Library> {
+    let is = |marker: &[u8], len: usize, fits: fn(&[u8]) -> bool| {
+        split_tail(name, len).is_some_and(|(head, id)| head.ends_with(marker) && fits(id))
+    };
+    let is_lowercase_id: fn(&[u8]) -> bool = |id| id.iter().all(is_lower_alphanumeric);
+    if is(b":django.contrib.sessions.cache", 32, is_lowercase_id)
+        || is(b":django.contrib.sessions.cached_db", 32, is_lowercase_id)
+    {
+        Some(Library::Django)
+    } else if is(b":sessions:", UUID_LEN, is_uuid) {
+        Some(Library::Spring)
+    } else if is(b"AuthSessionStore-", UUID_LEN, is_uuid) {
+        Some(Library::AspNetTickets)
+    } else if is(b":MWSession:", 32, is_lowercase_id) {
+        Some(Library::MediaWiki)
+    } else if is_rack(name) {
+        Some(Library::Rack)
+    } else if is_laravel(name) {
+        Some(Library::Laravel)
+    } else {
+        None
+    }
+}
+
+/// `shop:2::` and the SHA-256 of the ID. The `2` is Rack's ID version, not the end of `v2` or `42`.
+fn is_rack(name: &[u8]) -> bool {
+    let Some((head, digest)) = split_tail(name, 64) else { return false };
+    let Some(namespace) = head.strip_suffix(b"2::") else { return false };
+    let is_version =
+        namespace.ends_with(b"session") || !namespace.last().is_some_and(u8::is_ascii_alphanumeric);
+    is_version && digest.iter().all(is_lower_hex)
+}
+
+/// `shop_database_`, the cache prefix (`shop_cache:`, or empty in Laravel 11), and 40 letters and digits.
 fn is_laravel(name: &[u8]) -> bool {
-    name.split_last_chunk::<40>().is_some_and(|(prefix, id)| {
-        let word = prefix.trim_ascii_end().split(|byte| b":_-".contains(byte)).rfind(|word| !word.is_empty());
-        matches!(word, Some(b"cache" | b"database"))
-            && contains(prefix, b"database")
-            && id.iter().all(u8::is_ascii_alphanumeric)
-            && !id.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
-    })
+    let Some((head, id)) = split_tail(name, 40) else { return false };
+    let Some((b':' | b'_' | b'-', prefix)) = head.split_last() else { return false };
+    let prefix = prefix.strip_suffix(b"_").unwrap_or(prefix);
+    let has_prefix = prefix.ends_with(b"_database")
+        || prefix.ends_with(b"-database")
+        || (prefix.ends_with(b"cache") && contains(prefix, b"database"));
+    // Cache entries and rate limiters share the prefix, and are often named by a SHA-1 of the same length.
+    has_prefix && id.iter().all(u8::is_ascii_alphanumeric) && !id.iter().all(is_lower_hex)
+}
+
+/// Libraries that are recognized under any prefix by the JSON that they write.
+fn by_signature(name: &[u8], value: &[u8]) -> Option<Library> {
+    if !value.starts_with(b"{") {
+        return None;
+    }
+    let (_, id) = split_tail(name, SIGNED_ID_LEN_MIN)?;
+    if !id.iter().all(is_base64url) {
+        return None;
+    }
+    let start = value.get(..SIGNATURE_WINDOW).unwrap_or(value);
+    if has_express_cookie(start) {
+        Some(Library::Express)
+    } else if has_koa_expiry(value) {
+        Some(Library::Koa)
+    } else if has_own_token(name, start) {
+        Some(Library::BetterAuth)
+    } else {
+        None
+    }
+}
+
+/// express-session serializes the cookie first, as a flat object.
+fn has_express_cookie(value: &[u8]) -> bool {
+    let members =
+        value.strip_prefix(br#"{"cookie":{"#).and_then(|rest| rest.split(|byte| *byte == b'}').next());
+    members.is_some_and(|members| contains(members, br#""originalMaxAge":"#))
+}
+
+/// koa-session appends `_expire` and `_maxAge`, or `_session` for a cookie without an expiry.
+fn has_koa_expiry(value: &[u8]) -> bool {
+    let Some(members) = value.strip_suffix(b"}") else { return false };
+    let before_max_age = strip_number(members).strip_suffix(br#","_maxAge":"#);
+    before_max_age.is_some_and(|rest| strip_number(rest).ends_with(br#""_expire":"#))
+        || members.ends_with(br#","_session":true"#)
+}
+
+fn strip_number(text: &[u8]) -> &[u8] {
+    let digits = text.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
+    &text[..text.len() - digits]
+}
+
+/// Better Auth names the key after the session's token, which the value repeats.
+fn has_own_token(name: &[u8], value: &[u8]) -> bool {
+    const MEMBER: &[u8] = br#""token":""#;
+    const TOKEN_LEN: usize = 32;
+    let Some(session) = value.strip_prefix(br#"{"session":{"#) else { return false };
+    let Some((_, token)) = split_tail(name, TOKEN_LEN) else { return false };
+    session.windows(MEMBER.len() + TOKEN_LEN).any(|window| window.strip_prefix(MEMBER) == Some(token))
+}
+
+/// Where Passport, Django and Spring Security store the logged-in user.
+pub(super) struct PrincipalPaths {
+    passport: Vec<String>,
+    django: Vec<String>,
+    spring: Vec<String>,
+}
+
+impl PrincipalPaths {
+    pub(super) fn new() -> Self {
+        let path = |parts: &[&str]| parts.iter().map(|part| (*part).to_owned()).collect();
+        Self {
+            passport: path(&["passport", "user"]),
+            django: path(&["_auth_user_id"]),
+            spring: path(&["sessionAttr:SPRING_SECURITY_CONTEXT", "authentication", "principal"]),
+        }
+    }
+
+    pub(super) fn get(&self, name: &[u8], value: &[u8]) -> &[String] {
+        match Library::detect(name, value) {
+            Some(Library::Express) => &self.passport,
+            Some(Library::Django) => &self.django,
+            Some(Library::Spring) => &self.spring,
+            // A default prefix is enough here: looking for a user discards nothing, and a global logout must
+            // also find sessions with custom IDs.
+            _ if name.starts_with(EXPRESS_PREFIX) => &self.passport,
+            _ if name.starts_with(b":1:django.contrib.sessions.") => &self.django,
+            _ if name.starts_with(SPRING_PREFIX) => &self.spring,
+            _ => &[],
+        }
+    }
 }

@@ -1,96 +1,84 @@
-//! PURE. How session libraries use their keys: the built-in rules, and `[[redis.prefix]]` above them.
+//! PURE. Per-key settings: the logout rule, JSON merging, the principal's location and listing.
 //!
-//! Each setting resolves on its own: the first configured prefix that matches and sets it wins, then the built-in rule.
+//! Each setting resolves on its own: the first configured prefix that matches the key and sets it wins, and the
+//! built-in rule of the key's session library applies otherwise.
 
 mod builtin;
 mod families;
+mod shape;
+#[cfg(test)]
+mod tests;
 
-pub(super) use families::Families;
+pub(in crate::redis) use self::families::Families;
 
-use self::builtin::Library;
+use self::builtin::{Library, PrincipalPaths};
 use crate::config::{AfterDelete, PrefixConfig};
 
-pub(super) struct Rules {
-    prefixes: Vec<Prefix>,
-    express_path: Vec<String>,
-    django_path: Vec<String>,
-    spring_path: Vec<String>,
-}
-
-struct Prefix {
-    config: PrefixConfig,
-    principal_path: Option<Vec<String>>,
-}
-
-fn path(text: &str) -> Vec<String> {
-    text.split('.').filter(|part| !part.is_empty()).map(str::to_owned).collect()
+/// The configured prefixes on top of the built-in rules.
+pub(in crate::redis) struct Rules {
+    after_delete: ByPrefix<AfterDelete>,
+    json: ByPrefix<bool>,
+    principal: ByPrefix<Vec<String>>,
+    listed: ByPrefix<bool>,
+    builtin_principals: PrincipalPaths,
 }
 
 impl Rules {
-    pub(super) fn new(configured: &[PrefixConfig]) -> Self {
-        let prefix = |config: &PrefixConfig| Prefix {
-            config: config.clone(),
-            principal_path: config.principal.as_deref().map(path),
-        };
+    pub(in crate::redis) fn new(configured: &[PrefixConfig]) -> Self {
         Self {
-            prefixes: configured.iter().map(prefix).collect(),
-            // Where Passport, Django and Spring Security keep the user.
-            express_path: path("passport.user"),
-            django_path: path("_auth_user_id"),
-            spring_path: path("sessionAttr:SPRING_SECURITY_CONTEXT.authentication.principal"),
+            after_delete: ByPrefix::new(configured, |prefix| prefix.after_delete),
+            json: ByPrefix::new(configured, |prefix| prefix.json),
+            principal: ByPrefix::new(configured, |prefix| prefix.principal.as_deref().map(split_path)),
+            listed: ByPrefix::new(configured, |prefix| Some(prefix.listed)),
+            builtin_principals: PrincipalPaths::new(),
         }
     }
 
-    fn setting<'a, T>(&'a self, name: &[u8], get: impl Fn(&'a Prefix) -> Option<T>) -> Option<T> {
-        self.prefixes
-            .iter()
-            .filter(|prefix| name.starts_with(prefix.config.starts_with.as_bytes()))
-            .find_map(get)
+    /// The logout rule that the key's name implies. Runs on every read, so it does not allocate.
+    pub(in crate::redis) fn logout_rule(&self, name: &[u8]) -> AfterDelete {
+        self.logout_rule_for(name, &[])
     }
 
-    /// By the name only. This runs on every read.
-    pub(super) fn logout_rule(&self, name: &[u8]) -> AfterDelete {
-        self.rule(name, None)
+    /// The logout rule of a string key, which a signature in its value can also imply.
+    pub(in crate::redis) fn logout_rule_for(&self, name: &[u8], value: &[u8]) -> AfterDelete {
+        match self.after_delete.get(name) {
+            Some(configured) => *configured,
+            None => Library::detect(name, value).map_or(AfterDelete::Always, Library::logout_rule),
+        }
     }
 
-    /// By the name, or by a signature in the key's string value.
-    pub(super) fn logout_rule_for(&self, name: &[u8], value: &[u8]) -> AfterDelete {
-        self.rule(name, Some(value))
+    /// Whether the operator has chosen the key's logout rule, which may be `always`.
+    pub(in crate::redis) fn has_configured_rule(&self, name: &[u8]) -> bool {
+        self.after_delete.get(name).is_some()
     }
 
-    fn rule(&self, name: &[u8], value: Option<&[u8]>) -> AfterDelete {
-        let builtin = || Library::of(name, value).map(Library::logout_rule);
-        self.setting(name, |prefix| prefix.config.after_delete).or_else(builtin).unwrap_or_default()
+    /// Whether the members of a JSON value merge across regions. No built-in rule enables this.
+    pub(in crate::redis) fn merges_json(&self, name: &[u8]) -> bool {
+        self.json.get(name).is_some_and(|merges| *merges)
     }
 
-    pub(super) fn merges_json(&self, name: &[u8]) -> bool {
-        self.setting(name, |prefix| prefix.config.json).unwrap_or(false)
+    /// The field that names the user, followed by the path inside it; empty if there is none. `value` is `None`
+    /// for a hash.
+    pub(in crate::redis) fn principal_path(&self, name: &[u8], value: Option<&[u8]>) -> &[String] {
+        match self.principal.get(name) {
+            Some(configured) => configured,
+            None => self.builtin_principals.get(name, value.unwrap_or_default()),
+        }
     }
 
-    /// Where the key names its user; empty: nowhere. `value` is `None` for a hash.
-    pub(super) fn principal_path(&self, name: &[u8], value: Option<&[u8]>) -> &[String] {
-        self.setting(name, |prefix| prefix.principal_path.as_deref()).unwrap_or_else(|| {
-            match Library::of(name, value) {
-                Some(Library::Express) => &self.express_path,
-                Some(Library::Django) => &self.django_path,
-                Some(Library::Spring) => &self.spring_path,
-                _ => &[],
+    /// Whether the record stores the key's name, for `KEYS` and `SCAN`. The first matching prefix decides, so an
+    /// earlier, longer prefix can keep its names off the disk.
+    pub(in crate::redis) fn is_listed(&self, name: &[u8]) -> bool {
+        self.listed.get(name).is_some_and(|listed| *listed)
+    }
+
+    /// Whether every key that starts with `prefix` is listed.
+    pub(in crate::redis) fn lists_all_with_prefix(&self, prefix: &[u8]) -> bool {
+        for (configured, listed) in &self.listed.0 {
+            if prefix.starts_with(configured.as_bytes()) {
+                return *listed;
             }
-        })
-    }
-
-    /// The first matching prefix decides, so that a longer one before it can keep names secret.
-    pub(super) fn is_listed(&self, name: &[u8]) -> bool {
-        self.setting(name, |prefix| Some(prefix.config.listed)).unwrap_or(false)
-    }
-
-    /// Whether every key that starts with `start` is listed.
-    pub(super) fn lists_all_with_prefix(&self, start: &[u8]) -> bool {
-        for Prefix { config, .. } in &self.prefixes {
-            if start.starts_with(config.starts_with.as_bytes()) {
-                return config.listed;
-            }
-            if !config.listed && config.starts_with.as_bytes().starts_with(start) {
+            if !listed && configured.as_bytes().starts_with(prefix) {
                 return false;
             }
         }
@@ -98,47 +86,20 @@ impl Rules {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// The prefixes that set one setting, in configuration order.
+struct ByPrefix<T>(Vec<(String, T)>);
 
-    const ID: &str = "Zq0V1n0Jm2lq7a9dXk3Zq0V1n0Jm2lq7";
-
-    #[test]
-    fn only_whole_key_shapes_and_signatures_are_sessions() {
-        let rules = Rules::new(&[]);
-        let rule = |name: &str| rules.logout_rule(name.replace("ID", ID).as_bytes());
-        for name in ["sess:ID", "session:ID", "shop:1:django.contrib.sessions.cacheID"] {
-            assert_eq!(rule(name), AfterDelete::Never, "{name}");
-        }
-        assert_eq!(rule("PHPREDIS_SESSION:ID"), AfterDelete::IfSeenAbsent);
-        for name in [
-            "session:user:42",
-            "session:otp:ID",
-            "sess:123",
-            "sess:ID.lock",
-            "PHPREDIS_SESSION:ID_LOCK",
-            "ID",
-        ] {
-            assert_eq!(rule(name), AfterDelete::Always, "{name}");
-        }
-        let express = br#"{"cookie":{"originalMaxAge":null,"path":"/"}}"#;
-        assert_eq!(rules.logout_rule_for(format!("app:{ID}").as_bytes(), express), AfterDelete::Never);
-        assert_eq!(rules.logout_rule_for(b"app:42", express), AfterDelete::Always);
+impl<T> ByPrefix<T> {
+    fn new(configured: &[PrefixConfig], setting: impl Fn(&PrefixConfig) -> Option<T>) -> Self {
+        let entry = |prefix: &PrefixConfig| Some((prefix.starts_with.clone(), setting(prefix)?));
+        Self(configured.iter().filter_map(entry).collect())
     }
 
-    #[test]
-    fn each_setting_resolves_on_its_own() {
-        let prefix = |starts_with: &str, listed| PrefixConfig {
-            starts_with: starts_with.into(),
-            listed,
-            ..Default::default()
-        };
-        let own = PrefixConfig { after_delete: Some(AfterDelete::Never), ..prefix("login:", false) };
-        let rules = Rules::new(&[own, prefix("", true)]);
-        assert_eq!(rules.logout_rule(format!("sess:{ID}").as_bytes()), AfterDelete::Never);
-        assert_eq!(rules.logout_rule(b"login:1"), AfterDelete::Never);
-        assert!(rules.is_listed(b"a") && !rules.is_listed(b"login:1"));
-        assert!(rules.lists_all_with_prefix(b"sess:") && !rules.lists_all_with_prefix(b"log"));
+    fn get(&self, name: &[u8]) -> Option<&T> {
+        self.0.iter().find(|(prefix, _)| name.starts_with(prefix.as_bytes())).map(|(_, value)| value)
     }
+}
+
+fn split_path(dotted: &str) -> Vec<String> {
+    dotted.split('.').filter(|part| !part.is_empty()).map(str::to_owned).collect()
 }

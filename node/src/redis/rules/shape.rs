@@ -1,0 +1,38 @@
+//! PURE. The formats of generated IDs, judged by length and alphabet.
+
+/// The length of a hyphenated UUID.
+pub(super) const UUID_LEN: usize = 36;
+
+pub(super) fn is_base64url(byte: &u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')
+}
+
+pub(super) fn is_lower_alphanumeric(byte: &u8) -> bool {
+    byte.is_ascii_lowercase() || byte.is_ascii_digit()
+}
+
+pub(super) fn is_lower_hex(byte: &u8) -> bool {
+    matches!(byte, b'0'..=b'9' | b'a'..=b'f')
+}
+
+/// Whether `id` is exactly `len` characters of one alphabet.
+pub(super) fn is_id(id: &[u8], len: usize, alphabet: impl Fn(&u8) -> bool) -> bool {
+    id.len() == len && id.iter().all(alphabet)
+}
+
+pub(super) fn is_uuid(id: &[u8]) -> bool {
+    let fits = |(index, byte): (usize, &u8)| match index {
+        8 | 13 | 18 | 23 => *byte == b'-',
+        _ => byte.is_ascii_hexdigit(),
+    };
+    id.len() == UUID_LEN && id.iter().enumerate().all(fits)
+}
+
+/// Splits off the last `len` bytes.
+pub(super) fn split_tail(name: &[u8], len: usize) -> Option<(&[u8], &[u8])> {
+    name.split_at_checked(name.len().checked_sub(len)?)
+}
+
+pub(super) fn contains(haystack: &[u8], needle: &[u8]) -> bool {
+    haystack.windows(needle.len()).any(|window| window == needle)
+}
