@@ -1,4 +1,6 @@
 // An Express application at a node of each region, and a browser that goes from one to the next.
+const assert = require("node:assert/strict");
+const { once } = require("node:events");
 const express = require("express");
 const session = require("express-session");
 
@@ -41,10 +43,37 @@ async function application(port) {
     answerLate = () => response.send("late");
     response.app.emit("read");
   });
+  // Two requests that overlap: each changes one member of the session that it has read.
+  app.get("/switch-user", (request, response) => {
+    request.session.user = "bob";
+    response.app.emit("overlapping", () => response.send("switched"));
+  });
+  app.get("/pass-mfa", (request, response) => {
+    request.session.mfaPassed = true;
+    response.app.emit("overlapping", () => response.send("passed"));
+  });
+  app.get("/state", (request, response) => response.send(`${request.session.user} ${request.session.mfaPassed}`));
   const server = await new Promise((listening) => {
     const server = app.listen(0, "127.0.0.1", () => listening(server));
   });
   return { app, client, server, url: `http://127.0.0.1:${server.address().port}` };
+}
+
+// As in Redis, the later save must win whole. A merge would give bob the second factor that ada passed.
+async function checkOverlappingRequests(app, ask) {
+  await ask("login", 0);
+  const requests = [];
+  for (const page of ["pass-mfa", "switch-user"]) {
+    const started = once(app, "overlapping");
+    const response = ask(page, 0);
+    const [finish] = await started;
+    requests.push({ finish, response });
+  }
+  for (const { finish, response } of requests) {
+    finish();
+    await response;
+  }
+  assert.equal(await ask("state", 0), "bob undefined");
 }
 
 async function main() {
@@ -68,6 +97,7 @@ async function main() {
   await late;
   told.push(`me=${await ask("me", 0)}`);
   console.log(told.join(" "));
+  await checkOverlappingRequests(applications[0].app, ask);
   for (const { client, server } of applications) {
     server.close();
     server.closeAllConnections();
