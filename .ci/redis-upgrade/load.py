@@ -1,0 +1,46 @@
+"""Runs each scenario in a thread of its own."""
+
+import contextlib
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+from checks import Failure, wait_until
+from scenarios import SCENARIOS
+from verifying_client import UnknownOutcome
+
+
+class Load:
+    def __init__(self, new_client):
+        self.clients = [new_client() for _ in SCENARIOS]
+        self.is_stopping = threading.Event()
+        self.threads = ThreadPoolExecutor(len(SCENARIOS))
+        self.runs = [self.threads.submit(self._run, *pair) for pair in zip(self.clients, SCENARIOS, strict=True)]
+
+    def _run(self, client, scenario):
+        while True:
+            # After an unknown outcome, the scenario starts again with a new key.
+            with contextlib.suppress(UnknownOutcome):
+                for write in scenario():
+                    if self.is_stopping.is_set():
+                        return
+                    client.apply(write)
+
+    def advance(self, writes):
+        """Waits until each scenario has made so many more writes."""
+        targets = {client: client.acknowledged + writes for client in self.clients}
+
+        def has_advanced():
+            self._raise_failures()
+            return all(client.acknowledged >= target for client, target in targets.items())
+
+        wait_until(has_advanced, "all scenarios have advanced")
+
+    def stop(self):
+        self.is_stopping.set()
+        self.threads.shutdown()
+        self._raise_failures()
+
+    def _raise_failures(self):
+        failures = [run.exception() for run in self.runs if run.done() and run.exception()]
+        if failures:
+            raise Failure("\n    ".join(map(repr, failures)))
