@@ -31,6 +31,11 @@ pub enum Broadcast {
     Listening,
 }
 
+impl Broadcast {
+    /// The limit for a message with its channel name. It leaves room for framing within the 4 MiB that every link accepts.
+    pub const BYTES_MAX: usize = 4_000_000;
+}
+
 /// Messages on their way out and in.
 pub(super) struct Broadcasts {
     outgoing: mpsc::Sender<Broadcast>,
@@ -75,17 +80,11 @@ impl Shared {
     pub(super) async fn send_broadcasts(self: Arc<Self>, mut waiting: mpsc::Receiver<Broadcast>) {
         let mut batch = Vec::new();
         while self.stopping.run_until_cancelled(waiting.recv_many(&mut batch, BATCH_MAX)).await.is_some() {
-            let mut request = pb::BroadcastRequest { caller: Some(self.caller()), ..Default::default() };
-            for broadcast in batch.drain(..) {
-                match broadcast {
-                    Broadcast::Message { channel, message } => {
-                        request.messages.push(pb::ChannelMessage { channel, message });
-                    }
-                    Broadcast::Listening => request.is_listening = true,
-                }
+            for mut request in into_requests(batch.drain(..)) {
+                request.caller = Some(self.caller());
+                let calls = self.connected().into_iter().map(|peer| self.tell(peer, request.clone()));
+                futures::future::join_all(calls).await;
             }
-            let calls = self.connected().into_iter().map(|peer| self.tell(peer, request.clone()));
-            futures::future::join_all(calls).await;
         }
     }
 
@@ -97,5 +96,46 @@ impl Shared {
             // A node of an earlier release does not know the call.
             tracing::debug!(%peer, "a node was not told a message");
         }
+    }
+}
+
+/// Groups broadcasts, in order, into requests that each fit a link's message size.
+fn into_requests(broadcasts: impl Iterator<Item = Broadcast>) -> Vec<pb::BroadcastRequest> {
+    let mut requests = Vec::new();
+    let mut request = pb::BroadcastRequest::default();
+    let mut request_bytes = 0;
+    for broadcast in broadcasts {
+        let Broadcast::Message { channel, message } = broadcast else {
+            request.is_listening = true;
+            continue;
+        };
+        let bytes = channel.len() + message.len();
+        if request_bytes + bytes > Broadcast::BYTES_MAX {
+            requests.push(std::mem::take(&mut request));
+            request_bytes = 0;
+        }
+        request_bytes += bytes;
+        request.messages.push(pb::ChannelMessage { channel, message });
+    }
+    requests.push(request);
+    requests
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+
+    #[test]
+    fn requests_fit_the_smallest_message_size_of_a_link_and_keep_the_order() {
+        let small = vec![Broadcast::BYTES_MAX / BATCH_MAX; BATCH_MAX];
+        let sizes = [&[1, Broadcast::BYTES_MAX], &small[..], &[3 << 20, 2 << 20, 2]].concat();
+        let message = |size: &usize| Broadcast::Message { channel: Bytes::new(), message: vec![0; *size].into() };
+        let requests = into_requests(sizes.iter().map(message));
+        assert_eq!(requests.len(), 5);
+        assert!(requests.iter().all(|request| request.encoded_len() < 4 << 20));
+        let sent = requests.iter().flat_map(|request| &request.messages);
+        assert_eq!(sent.map(|sent| sent.message.len()).collect::<Vec<_>>(), sizes);
     }
 }
