@@ -17,7 +17,7 @@ use tonic::transport::server::Connected;
 use super::admission::Admission;
 use super::limits::TransportLimits;
 use super::room::{Place, Room};
-use crate::env::{Connection, Environment, Listener};
+use crate::env::{Connection, Endpoints, Environment, Listener};
 use crate::security::{IdentityError, NodeTls, PeerIdentity};
 
 /// How long to wait after a failed accept (for example: out of file descriptors).
@@ -65,7 +65,7 @@ pub(super) fn accept(
         Box::pin(async move {
             loop {
                 let Some(shaking) = room.of_handshake().await else { return };
-                let (connection, from) = tokio::select! {
+                let (connection, Endpoints { peer: from, .. }) = tokio::select! {
                     () = sender.closed() => return,
                     accepted = listener.accept() => match accepted {
                         Ok(accepted) => accepted,

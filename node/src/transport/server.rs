@@ -15,7 +15,7 @@ use super::admission::{Admission, Everybody};
 use super::guard::GuardLayer;
 use super::incoming::accept;
 use super::limits::TransportLimits;
-use crate::env::{Connection, Environment, Listener};
+use crate::env::{Connection, Endpoints, Environment, Listener};
 use crate::security::NodeTls;
 
 /// Stream errors after which a connection is closed. h2 counts them over the connection's whole life. This is the default of
@@ -41,7 +41,7 @@ impl SharedListener {
 
 #[async_trait]
 impl Listener for SharedListener {
-    async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, String)> {
+    async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, Endpoints)> {
         self.0.lock().await.accept().await
     }
 

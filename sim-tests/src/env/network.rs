@@ -3,7 +3,7 @@
 use std::io;
 
 use async_trait::async_trait;
-use sojourn_node::env::{Connection, Listener, Network};
+use sojourn_node::env::{Connection, Endpoints, Listener, Network};
 use turmoil::net::{TcpListener, TcpStream};
 
 use super::stream::SimStream;
@@ -35,9 +35,10 @@ impl SimNetwork {
 
 #[async_trait]
 impl Listener for SimListener {
-    async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, String)> {
+    async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, Endpoints)> {
         let (stream, peer) = self.inner.accept().await?;
-        Ok((Box::new(SimStream::new(stream, self.wire.clone())?), peer.to_string()))
+        let endpoints = Endpoints { peer: peer.to_string(), local: stream.local_addr()?.to_string() };
+        Ok((Box::new(SimStream::new(stream, self.wire.clone())?), endpoints))
     }
 
     fn local_address(&self) -> io::Result<String> {
