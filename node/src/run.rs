@@ -18,10 +18,10 @@ use crate::audit::Audit;
 use crate::config::{Config, ConfigError, RedisConfig};
 use crate::console::{Console, ConsoleParts};
 use crate::engine::{ClockState, ClockVerdict, Engine, EngineConfig, EngineError};
-use crate::env::{Environment, Listener};
+use crate::env::Environment;
 use crate::gate::Gate;
 use crate::membership::{Lobby, LocalNode, Members, MembershipError, MembershipWatch};
-use crate::redis::{RedisParts, RedisServer};
+use crate::redis::{RedisListener, RedisParts, RedisServer};
 use crate::replication::{Company, Replication};
 use crate::security::keys::KeyError;
 use crate::security::{ClusterKey, NodeTls, Renewal, TlsError, read_password};
@@ -163,12 +163,19 @@ pub async fn run_in(
     for problem in tls.problems(config.node.advertised_host()) {
         tracing::warn!(certificate = %config.tls.cert_file.display(), "the node's certificate: {problem}");
     }
-    let redis = RedisDoor::open(&config, &env).await?;
+    let mut redis = RedisDoor::open(&config, &tls, &env).await?;
     let token_clients = read_passwords(&config.api.token_clients, "api.token_clients");
     let token_clients = token_clients.map_err(RunError::TokenClients)?;
     let access = open_access(&config, &key, &env)?;
     let (listener, lobby) = (SharedListener::new(listener), Lobby::default());
-    let start = Node::start(&config, &env, &store, &key, (&tls, &access), &lobby, process);
+    // Boxed because the wrapper below would otherwise hold several copies of this large future.
+    let start = Box::pin(Node::start(&config, &env, &store, &key, (&tls, &access), &lobby, process));
+    let start = async {
+        match &mut redis {
+            Some(redis) => redis.listener.report_loading_during(start).await,
+            None => start.await,
+        }
+    };
     let routes = while_starting(Routes::new(lobby.service()), env.spawn.clone());
     tokio::pin!(shutdown);
     let node = tokio::select! {
@@ -218,7 +225,7 @@ pub async fn run_in(
         env.spawn.spawn("run.grants", Box::pin(renew));
     }
     if let Some(redis) = redis {
-        redis.serve(&node, &config, &env, &tls);
+        redis.serve(&node, &config, &env);
     }
     let close = node.endings.closing.clone().cancelled_owned();
     let (limits, admission) = (&config.transport, Arc::new(Gate { members: node.members.watch(), access }));
@@ -259,14 +266,14 @@ fn open_access(config: &Config, key: &ClusterKey, env: &Environment) -> Result<A
 
 /// Where Redis clients come in, if they may.
 struct RedisDoor {
-    listener: Box<dyn Listener>,
+    listener: RedisListener,
     password: Option<String>,
     users: BTreeMap<String, String>,
 }
 
 impl RedisDoor {
     /// Listens at once, so that a wrong setting is told before the node has started.
-    async fn open(config: &Config, env: &Environment) -> Result<Option<Self>, RunError> {
+    async fn open(config: &Config, tls: &NodeTls, env: &Environment) -> Result<Option<Self>, RunError> {
         let RedisConfig { listen, password_file, users, .. } = &config.redis;
         if listen.is_empty() {
             return Ok(None);
@@ -277,15 +284,15 @@ impl RedisDoor {
             env.network.listen(listen).await.map_err(|error| {
                 RunError::Redis(format!("cannot listen at {listen} (redis.listen): {error}"))
             })?;
+        let listener = RedisListener::new(listener, &config.redis, tls, env);
         let users = read_passwords(users, "redis.users").map_err(RunError::Redis)?;
         Ok(Some(Self { listener, password: password.map_err(RunError::Redis)?, users }))
     }
 
-    fn serve(self, node: &Node, config: &Config, env: &Environment, tls: &NodeTls) {
+    fn serve(self, node: &Node, config: &Config, env: &Environment) {
         let parts = RedisParts {
             keys: node.api.keys(),
             env: env.clone(),
-            tls: tls.clone(),
             config: &config.redis,
             password: self.password,
             users: self.users,

@@ -228,7 +228,7 @@ fn address(field: &str, value: &str) -> Result<(), ConfigError> {
 }
 
 /// An address that others are to connect to.
-fn reachable(field: &str, value: &str) -> Result<(), ConfigError> {
+pub(super) fn reachable(field: &str, value: &str) -> Result<(), ConfigError> {
     address(field, value)?;
     let has_port = split_address(value).is_some_and(|(_, port)| port > 0);
     out_of_range(has_port, field, value, "host:port with a port from 1 to 65535")

@@ -15,6 +15,10 @@ use crate::security::identity::valid_name;
 pub struct RedisConfig {
     /// `host:port` for Redis clients. Default: empty, there is none.
     pub listen: String,
+    /// The `host:port` that Sentinel discovery returns for this node. Default: empty, the address that the client reached.
+    pub advertise: String,
+    /// The master name that Sentinel clients ask for. Default: `mymaster`.
+    pub sentinel_master_name: String,
     /// The namespace of the sessions; database 1 has that of this name and `.1`, and so on. Default: `redis`.
     pub namespace: String,
     /// Speak TLS, with the node's certificate. Clients need none. Default: no.
@@ -64,6 +68,8 @@ impl Default for RedisConfig {
     fn default() -> Self {
         Self {
             listen: String::new(),
+            advertise: String::new(),
+            sentinel_master_name: "mymaster".to_owned(),
             namespace: "redis".to_owned(),
             tls: false,
             password_file: PathBuf::new(),
@@ -80,6 +86,14 @@ impl RedisConfig {
         // Room for the number of a database.
         if !(1..=60).contains(&self.namespace.len()) || !self.namespace.chars().all(is_name) {
             return Err(invalid("redis.namespace", &self.namespace, "1 to 60 characters of [a-z0-9_.-]"));
+        }
+        if !self.advertise.is_empty() {
+            super::node::reachable("redis.advertise", &self.advertise)?;
+        }
+        let master_name = &self.sentinel_master_name;
+        if !(1..=128).contains(&master_name.len()) || !master_name.chars().all(|c| c.is_ascii_graphic()) {
+            let allowed = "1 to 128 printable ASCII characters without spaces";
+            return Err(invalid("redis.sentinel_master_name", master_name, allowed));
         }
         ConfigError::check_range("redis.connections_max", self.connections_max, 1, 1 << 20)?;
         if let Some(user) = self.users.keys().find(|user| !valid_name(user)) {

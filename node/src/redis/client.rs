@@ -9,13 +9,15 @@ use parking_lot::Mutex;
 use super::channels::Channels;
 use super::commands::Command;
 use super::discards::DiscardLog;
-use super::error::Answer;
+use super::error::{Answer, LOADING, error};
 use super::events::Events;
 use super::keyspace::{Effects, Planner, Reads, Transaction};
 use super::protocol::{Limits, Reply};
 use super::rules::{Families, Rules};
 use super::script::Scripts;
+use super::stats::Stats;
 use crate::access::{Caller, Role};
+use crate::config::RedisConfig;
 use crate::env::Environment;
 use crate::service::Permit;
 use crate::service::keys::{Context, Decision, KeyAccess, Keys, Opened, Wait};
@@ -40,6 +42,15 @@ pub(super) struct Shared {
     /// The passwords of all other users.
     pub(super) users: BTreeMap<String, String>,
     pub(super) limits: Limits,
+    pub(super) config: RedisConfig,
+    pub(super) stats: Stats,
+}
+
+impl Shared {
+    /// Fails with the error that health checks and clients know, whatever keeps the node from serving.
+    pub(super) fn check_ready(&self) -> Answer<()> {
+        self.keys.check_ready().or_else(|_| error(LOADING))
+    }
 }
 
 /// A connection as one user in one database.

@@ -3,7 +3,9 @@
 //!
 //! | part | job |
 //! |---|---|
-//! | `server`, `connection` | accept clients, run their pipelines |
+//! | `listener`, `loading` | accept clients, also while the node starts |
+//! | `server`, `connection` | serve clients, run their pipelines |
+//! | `address`, `stats` | what Sentinel discovery and `INFO` report |
 //! | `protocol` | parses commands and writes replies |
 //! | `commands` | what each command does |
 //! | `client` | runs commands as transactions of the request service |
@@ -11,6 +13,7 @@
 //! | `script` | Lua |
 //! | `channels`, `events` | pub/sub and key events |
 
+mod address;
 mod channels;
 mod client;
 mod commands;
@@ -19,9 +22,13 @@ mod discards;
 mod error;
 mod events;
 mod keyspace;
+mod listener;
+mod loading;
 mod protocol;
 mod rules;
 mod script;
 mod server;
+mod stats;
 
+pub use listener::RedisListener;
 pub use server::{RedisParts, RedisServer};

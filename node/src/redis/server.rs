@@ -1,12 +1,11 @@
-//! Takes connections of Redis clients.
+//! The Redis server of a running node: its shared state, its connections and its background tasks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
 use tokio::sync::broadcast::error::RecvError;
-use tokio_rustls::TlsAcceptor;
+use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use super::channels::Channels;
@@ -15,30 +14,28 @@ use super::commands::COMMANDS;
 use super::connection::Connection;
 use super::discards::DiscardLog;
 use super::events::Events;
+use super::listener::{Established, Incoming, RedisListener};
 use super::protocol::Limits;
 use super::rules::Rules;
 use super::script::Scripts;
+use super::stats::Stats;
 use crate::config::RedisConfig;
-use crate::env::{self, Environment, Listener};
-use crate::security::NodeTls;
+use crate::env::Environment;
 use crate::service::keys::Keys;
 
-/// How long to wait after a failed accept (for example: out of file descriptors).
-const ACCEPT_RETRY: Duration = Duration::from_millis(50);
-/// How often keys are looked for that have expired, for clients that want to be told.
-const EXPIRY_LOOK: Duration = Duration::from_millis(100);
-const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
-/// A session has at most a megabyte; the rest is for `MSET`.
+/// How often the server checks whether the node has stopped being ready.
+const READINESS_INTERVAL: Duration = Duration::from_millis(100);
+/// How often expiry events are emitted, among other periodic work.
+const UPKEEP_INTERVAL: Duration = Duration::from_millis(100);
+/// A key holds at most 1 MiB; the rest is for `MSET`.
 const COMMAND: Limits = Limits { parts_max: 64 << 10, bytes_max: 8 << 20, commands_max: 64 };
 
 /// What the server is built on.
 pub struct RedisParts<'a> {
     /// The request service for keys.
     pub keys: Arc<Keys>,
-    /// The seams.
+    /// The clock and the task spawner.
     pub env: Environment,
-    /// The node's certificate.
-    pub tls: NodeTls,
     /// The settings.
     pub config: &'a RedisConfig,
     /// The password, if clients need one.
@@ -51,16 +48,13 @@ pub struct RedisParts<'a> {
 pub struct RedisServer {
     shared: Arc<Shared>,
     env: Environment,
-    /// None: TLS is not spoken.
-    tls: Option<NodeTls>,
-    room: Arc<Semaphore>,
 }
 
 impl RedisServer {
-    /// Ties the parts together.
+    /// Creates the state that all connections share.
     #[must_use]
     pub fn new(parts: RedisParts<'_>) -> Self {
-        let RedisParts { keys, env, tls, config, password, users } = parts;
+        let RedisParts { keys, env, config, password, users } = parts;
         keys.counters().redis().register_commands(COMMANDS.iter().map(|command| command.name));
         let channels = Arc::new(Channels::new(keys.replication().clone()));
         let namespace = |database| match database {
@@ -80,82 +74,92 @@ impl RedisServer {
             password,
             users,
             limits: COMMAND,
+            config: config.clone(),
+            stats: Stats::new(env.clock.monotonic()),
         };
-        Self {
-            shared: Arc::new(shared),
-            env,
-            tls: config.tls.then_some(tls),
-            room: Arc::new(Semaphore::new(config.connections_max)),
+        Self { shared: Arc::new(shared), env }
+    }
+
+    /// Serves clients until the node stops.
+    pub async fn serve(self, mut listener: RedisListener, stopping: CancellationToken) {
+        let receive = stopping.clone().run_until_cancelled_owned(receive_broadcasts(self.shared.clone()));
+        self.env.spawn.spawn("redis.broadcasts", Box::pin(async { receive.await.unwrap_or_default() }));
+        self.env.spawn.spawn("redis.expiries", Box::pin(run_upkeep(self.shared.clone(), stopping.clone())));
+        self.accept(&mut listener, &stopping).await;
+    }
+
+    async fn accept(&self, listener: &mut RedisListener, stopping: &CancellationToken) {
+        let mut disconnect = stopping.child_token();
+        let mut was_ready = false;
+        let mut readiness_checks = tokio::time::interval(READINESS_INTERVAL);
+        readiness_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut id = 0;
+        loop {
+            let incoming = tokio::select! {
+                biased;
+                () = stopping.cancelled() => return,
+                _ = readiness_checks.tick() => None,
+                incoming = listener.accept() => {
+                    if incoming.is_none() {
+                        self.report_rejection();
+                    }
+                    incoming
+                }
+            };
+            let is_ready = self.shared.check_ready().is_ok();
+            // Clients and load balancers choose another node only for a new connection.
+            if was_ready && !is_ready {
+                std::mem::replace(&mut disconnect, stopping.child_token()).cancel();
+            }
+            was_ready = is_ready;
+            if let Some(incoming) = incoming {
+                id += 1;
+                self.spawn_connection(incoming, id, disconnect.clone());
+            }
         }
     }
 
-    /// Takes connections until the node stops.
-    pub async fn serve(self, mut listener: Box<dyn Listener>, stopping: CancellationToken) {
-        let (shared, until) = (self.shared.clone(), stopping.clone());
-        let expiries = async move {
-            let internal = Client::new(shared.clone(), shared.keys.internal_caller());
-            while until.run_until_cancelled(tokio::time::sleep(EXPIRY_LOOK)).await.is_some() {
-                shared.channels.look();
-                let families = shared.families.lock().largest();
-                shared.keys.counters().redis().set_unprotected_families(families);
-                shared.events.emit_expired(&internal).await;
+    fn spawn_connection(&self, incoming: Incoming, id: i64, disconnect: CancellationToken) {
+        let shared = self.shared.clone();
+        let serve = async move {
+            let counters = shared.keys.counters().redis();
+            counters.connection_opened();
+            if let Some(Established { stream, address, _slot }) = incoming.establish().await {
+                Connection::new(shared.clone(), id, address).serve(stream, disconnect).await;
             }
+            counters.connection_closed();
         };
-        let (shared, until, mut told) =
-            (self.shared.clone(), stopping.clone(), self.shared.keys.replication().broadcasts());
-        let hear = async move {
-            loop {
-                match until.run_until_cancelled(told.recv()).await {
-                    Some(Ok(broadcast)) => shared.channels.hear(broadcast),
-                    // This node was too slow: what it has missed is lost, as for any client.
-                    Some(Err(RecvError::Lagged(_))) => {}
-                    Some(Err(RecvError::Closed)) | None => return,
-                }
-            }
-        };
-        self.env.spawn.spawn("redis.broadcasts", Box::pin(hear));
-        self.env.spawn.spawn("redis.expiries", Box::pin(expiries));
-        let mut id = 0;
-        loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
-                () = stopping.cancelled() => return,
-            };
-            let stream = match accepted {
-                Ok((stream, _)) => stream,
-                Err(error) => {
-                    tracing::warn!(%error, "cannot accept a Redis client");
-                    tokio::time::sleep(ACCEPT_RETRY).await;
-                    continue;
-                }
-            };
-            let Ok(room) = self.room.clone().try_acquire_owned() else {
-                tracing::warn!("a Redis client was refused: redis.connections_max are connected");
-                continue;
-            };
-            id += 1;
-            let connection = Connection::new(self.shared.clone(), id);
-            let (tls, stopping) = (self.tls.clone(), stopping.clone());
-            let serve = async move {
-                let _room = room;
-                if let Some(stream) = secured(stream, tls).await {
-                    connection.serve(stream, stopping).await;
-                }
-            };
-            self.env.spawn.spawn("redis.connection", Box::pin(serve));
+        self.env.spawn.spawn("redis.connection", Box::pin(serve));
+    }
+
+    fn report_rejection(&self) {
+        let total = self.shared.keys.counters().redis().connection_rejected();
+        // Clients retry in a tight loop, which must not flood the log.
+        if total.is_power_of_two() {
+            tracing::warn!(total, "rejected a Redis client: redis.connections_max is reached");
         }
     }
 }
 
-async fn secured(stream: Box<dyn env::Connection>, tls: Option<NodeTls>) -> Option<Box<dyn env::Connection>> {
-    let Some(tls) = tls else { return Some(stream) };
-    let shaken = TlsAcceptor::from(tls.server_for_anyone()).accept(stream);
-    match tokio::time::timeout(HANDSHAKE_MAX, shaken).await {
-        Ok(Ok(stream)) => Some(Box::new(stream)),
-        Ok(Err(error)) => {
-            tracing::debug!(%error, "a Redis client gave up its TLS handshake");
-            None
+/// Delivers the messages of other nodes to this node's subscribers.
+async fn receive_broadcasts(shared: Arc<Shared>) {
+    let mut broadcasts = shared.keys.replication().broadcasts();
+    loop {
+        match broadcasts.recv().await {
+            Ok(broadcast) => shared.channels.hear(broadcast),
+            // Pub/sub delivers at most once, so missed messages stay lost.
+            Err(RecvError::Lagged(_)) => {}
+            Err(RecvError::Closed) => return,
         }
-        Err(_) => None,
+    }
+}
+
+async fn run_upkeep(shared: Arc<Shared>, stopping: CancellationToken) {
+    let internal = Client::new(shared.clone(), shared.keys.internal_caller());
+    while stopping.run_until_cancelled(tokio::time::sleep(UPKEEP_INTERVAL)).await.is_some() {
+        shared.channels.look();
+        let families = shared.families.lock().largest();
+        shared.keys.counters().redis().set_unprotected_families(families);
+        shared.events.emit_expired(&internal).await;
     }
 }

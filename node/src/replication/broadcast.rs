@@ -131,7 +131,8 @@ mod tests {
     fn requests_fit_the_smallest_message_size_of_a_link_and_keep_the_order() {
         let small = vec![Broadcast::BYTES_MAX / BATCH_MAX; BATCH_MAX];
         let sizes = [&[1, Broadcast::BYTES_MAX], &small[..], &[3 << 20, 2 << 20, 2]].concat();
-        let message = |size: &usize| Broadcast::Message { channel: Bytes::new(), message: vec![0; *size].into() };
+        let message =
+            |size: &usize| Broadcast::Message { channel: Bytes::new(), message: vec![0; *size].into() };
         let requests = into_requests(sizes.iter().map(message));
         assert_eq!(requests.len(), 5);
         assert!(requests.iter().all(|request| request.encoded_len() < 4 << 20));

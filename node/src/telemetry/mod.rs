@@ -17,7 +17,7 @@ pub use events::{LogEvent, LogEvents};
 pub use logs::Logs;
 pub use machine::{cores, record_bytes};
 pub use readiness::Readiness;
-pub use redis::{CommandCount, DiscardRule, RedisCounters};
+pub use redis::{CommandCount, ConnectionCounts, DiscardRule, RedisCounters};
 pub use traces::{TraceParent, Traces};
 
 pub use crate::env::process_cpu_us;

@@ -42,6 +42,17 @@ pub struct CommandCount {
     pub errors: u64,
 }
 
+/// Connections of Redis clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ConnectionCounts {
+    /// Open now.
+    pub open: u64,
+    /// Accepted since the start.
+    pub accepted: u64,
+    /// Rejected because of the connection limit.
+    pub rejected: u64,
+}
+
 #[derive(Debug)]
 struct CommandCounter {
     name: &'static str,
@@ -54,6 +65,7 @@ struct CommandCounter {
 pub struct RedisCounters {
     discarded: [AtomicU64; DiscardRule::ALL.len()],
     commands: OnceLock<Vec<CommandCounter>>,
+    connections: Mutex<ConnectionCounts>,
     unprotected_families: Mutex<Vec<(String, u64)>>,
 }
 
@@ -91,6 +103,29 @@ impl RedisCounters {
             errors: counter.errors.load(Ordering::Relaxed),
         };
         self.commands.get().into_iter().flatten().map(count).filter(|count| count.calls > 0)
+    }
+
+    pub(crate) fn connection_opened(&self) {
+        let mut connections = self.connections.lock();
+        connections.open += 1;
+        connections.accepted += 1;
+    }
+
+    pub(crate) fn connection_closed(&self) {
+        self.connections.lock().open -= 1;
+    }
+
+    /// Returns the new total.
+    pub(crate) fn connection_rejected(&self) -> u64 {
+        let mut connections = self.connections.lock();
+        connections.rejected += 1;
+        connections.rejected
+    }
+
+    /// The current connection counts.
+    #[must_use]
+    pub fn connections(&self) -> ConnectionCounts {
+        *self.connections.lock()
     }
 
     pub(crate) fn set_unprotected_families(&self, families: Vec<(String, u64)>) {

@@ -27,6 +27,7 @@ mod redis;
 mod redis_bursts;
 mod redis_frameworks;
 mod redis_lifetime;
+mod redis_operations;
 mod secrets;
 mod single_node;
 mod stop;

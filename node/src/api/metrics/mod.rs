@@ -12,7 +12,7 @@ use crate::membership::Membership;
 use crate::replication::PeerState;
 use crate::security::NodeTls;
 use crate::store::Store;
-use crate::telemetry::{BOUNDS_US, Observed};
+use crate::telemetry::{BOUNDS_US, DiscardRule, Observed};
 
 /// Figures of a node that runs.
 #[derive(Clone)]
@@ -31,6 +31,7 @@ impl Metrics {
         let mut page = Page::default();
         let membership = self.handler.coordinator.router.membership();
         self.calls(&mut page);
+        self.redis(&mut page);
         let stats = self.handler.coordinator.engine.stats();
         self.sessions(&mut page, &stats).await;
         self.storage(&mut page, &stats).await;
@@ -56,10 +57,42 @@ impl Metrics {
             "Uses of session ids that had been replaced",
             float(counters.replays()),
         );
+    }
+
+    fn redis(&self, page: &mut Page) {
+        let counters = &self.handler.coordinator.counters;
+        let redis = counters.redis();
+        page.counters(
+            "sojourn_redis_commands",
+            "Redis commands received, by command",
+            labelled("command", redis.commands().map(|count| (count.name, count.calls))),
+        );
+        page.counters(
+            "sojourn_redis_command_errors",
+            "Redis commands that returned an error, by command",
+            labelled("command", redis.commands().map(|count| (count.name, count.errors))),
+        );
+        page.counters(
+            "sojourn_redis_discarded_writes",
+            "Redis writes that were acknowledged and discarded because of a logout, by rule",
+            labelled("rule", DiscardRule::ALL.map(|rule| (rule.name(), redis.discarded(rule)))),
+        );
         page.counter(
             "sojourn_redis_late_writes",
-            "Writes over the Redis protocol that were not kept, because their session had ended",
+            "Discarded Redis writes, summed over all rules",
             float(counters.late_writes()),
+        );
+        let connections = redis.connections();
+        page.gauge("sojourn_redis_connections", "Open connections of Redis clients", float(connections.open));
+        page.counter(
+            "sojourn_redis_accepted_connections",
+            "Redis connections accepted",
+            float(connections.accepted),
+        );
+        page.counter(
+            "sojourn_redis_rejected_connections",
+            "Redis connections rejected because of redis.connections_max",
+            float(connections.rejected),
         );
     }
 

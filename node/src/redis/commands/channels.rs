@@ -10,6 +10,7 @@ use crate::redis::client::Client;
 use crate::redis::connection::Connection;
 use crate::redis::error::{Answer, error};
 use crate::redis::protocol::Reply;
+use crate::replication::Broadcast;
 
 /// What a client may still send while it has subscriptions in RESP2.
 const WHILE_LISTENING: [&str; 3] = ["quit", "reset", "hello"];
@@ -51,6 +52,9 @@ impl Client {
         self.permit(name, Role::App)?;
         let channels = &self.shared.channels;
         match (name, parts) {
+            ("publish", [channel, message]) if channel.len() + message.len() > Broadcast::BYTES_MAX => error(
+                format!("ERR a message and its channel name are limited to {} bytes", Broadcast::BYTES_MAX),
+            ),
             ("publish", [channel, message]) => Ok(count(channels.publish(channel, message))),
             (_, [action, names @ ..]) => match name_of(action).as_ref() {
                 "NUMPAT" => Ok(count(channels.patterns())),

@@ -5,9 +5,11 @@ mod channels;
 mod database;
 mod hashes;
 mod info;
+mod introspection;
 mod keys;
 mod multi;
 mod scripts;
+mod sentinel;
 mod server;
 mod sets;
 mod strings;
@@ -15,6 +17,7 @@ mod table;
 
 use bytes::Bytes;
 
+pub(super) use info::info_while_starting;
 pub(super) use multi::Multi;
 pub(super) use scripts::Evaluation;
 pub(super) use table::{COMMANDS, Command, KeyCommand, Kind};

@@ -5,6 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::arguments::{integer, name_of, text, wrong_count};
+use super::introspection;
+use crate::config::RedisConfig;
+use crate::redis::channels::matches;
 use crate::redis::client::DATABASES;
 use crate::redis::connection::Connection;
 use crate::redis::error::{Answer, SYNTAX, error};
@@ -19,6 +22,10 @@ const EVENTS: &str = "NOTIFY-KEYSPACE-EVENTS";
 impl Connection {
     /// `parts` are the arguments, whose number the table has checked.
     pub(in crate::redis) fn of_connection(&mut self, name: &str, parts: &[Bytes]) -> Answer {
+        // Health checks use these two.
+        if matches!(name, "ping" | "role") {
+            self.client.shared.check_ready()?;
+        }
         match (name, parts) {
             ("quit", _) => {
                 self.is_over = true;
@@ -40,9 +47,11 @@ impl Connection {
                 Ok(Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), Reply::Array(Vec::new())]))
             }
             ("client", [action, rest @ ..]) => self.client(&name_of(action), rest),
-            ("command", [action, ..]) if name_of(action) != "DOCS" => error(unknown("COMMAND", action)),
-            ("command", _) => Ok(Reply::Array(Vec::new())),
-            ("config", [action, names @ ..]) if name_of(action) == "GET" => Ok(settings(names)),
+            ("sentinel", [action, rest @ ..]) => self.sentinel(action, rest),
+            ("command", _) => introspection::command(parts),
+            ("config", [action, names @ ..]) if name_of(action) == "GET" => {
+                Ok(settings(&self.client.shared.config, names))
+            }
             // Subscribers get the events whatever is set.
             ("config", [action, name, _]) if name_of(action) == "SET" && name_of(name) == EVENTS => {
                 Ok(Reply::OK)
@@ -125,11 +134,20 @@ impl Connection {
     }
 }
 
-/// Spring asks whether deletions and ends are told.
-fn settings(names: &[Bytes]) -> Reply {
-    let is_asked = names.iter().any(|name| name_of(name) == EVENTS);
-    let events = is_asked.then(|| (Reply::bulk(EVENTS.to_lowercase()), Reply::bulk("gxKE")));
-    Reply::Map(events.into_iter().collect())
+/// The settings that clients and monitoring tools ask for. Spring checks that key events are enabled.
+fn settings(config: &RedisConfig, patterns: &[Bytes]) -> Reply {
+    let settings = [
+        ("databases", DATABASES.to_string()),
+        ("maxclients", config.connections_max.to_string()),
+        ("maxmemory", "0".to_owned()),
+        ("maxmemory-policy", "noeviction".to_owned()),
+        ("notify-keyspace-events", "gxKE".to_owned()),
+    ];
+    let patterns: Vec<_> = patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
+    let matching = settings
+        .into_iter()
+        .filter(|(name, _)| patterns.iter().any(|pattern| matches(pattern, name.as_bytes())));
+    Reply::Map(matching.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect())
 }
 
 fn unknown(command: &str, action: &[u8]) -> String {

@@ -94,6 +94,7 @@ pub(in crate::redis) static COMMANDS: &[Spec] = &[
     Spec { name: "echo", arity: 2, kind: Kind::Connection },
     Spec { name: "time", arity: 1, kind: Kind::Connection },
     Spec { name: "role", arity: 1, kind: Kind::Connection },
+    Spec { name: "sentinel", arity: -2, kind: Kind::Connection },
     Spec { name: "select", arity: 2, kind: Kind::Connection },
     Spec { name: "auth", arity: -2, kind: Kind::Connection },
     Spec { name: "hello", arity: -1, kind: Kind::Connection },

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::burst::Next;
 use self::pipeline::Pipeline;
+use super::address::Address;
 use super::channels::Subscriber;
 use super::client::{Client, Shared};
 use super::commands::Multi;
@@ -32,6 +33,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(super) struct Connection {
     pub(super) id: i64,
+    /// This node's address as the client knows it.
+    pub(super) local_address: Address,
     /// Commands in flight keep the user and the database that they started with.
     pub(super) client: Arc<Client>,
     pub(super) name: Bytes,
@@ -46,10 +49,11 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(shared: Arc<Shared>, id: i64) -> Self {
+    pub(super) fn new(shared: Arc<Shared>, id: i64, local_address: Address) -> Self {
         let caller = shared.keys.client(DEFAULT_USER);
         Self {
             id,
+            local_address,
             client: Arc::new(Client::new(shared, caller)),
             name: Bytes::new(),
             version: Version::Two,
@@ -75,7 +79,8 @@ impl Connection {
     pub(super) fn reset(&mut self) {
         self.client.shared.channels.leave(self.subscriber.take());
         let pipeline = std::mem::take(&mut self.pipeline);
-        *self = Self { pipeline, ..Self::new(self.client.shared.clone(), self.id) };
+        *self =
+            Self { pipeline, ..Self::new(self.client.shared.clone(), self.id, self.local_address.clone()) };
     }
 
     /// A user without a password of its own logs in with the common one, and has the grants of `default`.

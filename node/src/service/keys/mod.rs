@@ -11,9 +11,10 @@
 //! | `write` | authorizes, applies and acknowledges writes, for both `attempt` and `owner` |
 //! | `record`, `limits`, `name` | what the function sees of a key |
 //! | `format`, `legacy` | data and nodes of the last release |
-//! | `scan`, `upkeep` | whole databases |
+//! | `scan`, `census`, `upkeep` | whole databases |
 
 mod attempt;
+mod census;
 mod format;
 mod legacy;
 mod limits;
@@ -32,6 +33,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 pub(crate) use attempt::{Attempt, Batch, Wait};
+pub(crate) use census::KeyCount;
 pub(crate) use limits::KeyLimits;
 pub(crate) use record::{Context, KEY, LiveKey, MEMBERS, Opened, SET, VALUE};
 pub(crate) use scan::Scanned;

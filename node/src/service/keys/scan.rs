@@ -43,7 +43,7 @@ impl Scanned {
         self.keys_by_tag.iter().sum()
     }
 
-    fn extend(&mut self, next: Self) {
+    pub(super) fn extend(&mut self, next: Self) {
         self.names.extend(next.names);
         self.keys_by_tag.iter_mut().zip(next.keys_by_tag).for_each(|(sum, keys)| *sum += keys);
         self.unnamed += next.unnamed;
@@ -92,24 +92,28 @@ impl Keys {
         permit.require(Role::Read)?;
         self.check_ready()?;
         let namespace: &Arc<str> = &permit.namespace().into();
-        let count_one = |partition| async move {
-            let mut scanned = Scanned::default();
-            loop {
-                scanned.extend(
-                    self.scan_partition(namespace, Partition(partition), scanned.last, RECORDS_MAX, false)
-                        .await?,
-                );
-                if scanned.last.is_none() {
-                    return Ok::<_, Failure>(scanned);
-                }
-            }
-        };
+        let count_one = |partition| self.count_partition(namespace, Partition(partition));
         let partitions = stream::iter(0..Partition::global(self.coordinator.partition_count).0);
         let add = |mut sum: Scanned, scanned| async move {
             sum.extend(scanned);
             Ok(sum)
         };
         partitions.map(count_one).buffer_unordered(PARTITIONS_AT_ONCE).try_fold(Scanned::default(), add).await
+    }
+
+    pub(super) async fn count_partition(
+        &self,
+        namespace: &Arc<str>,
+        partition: Partition,
+    ) -> Result<Scanned, Failure> {
+        let mut scanned = Scanned::default();
+        loop {
+            scanned
+                .extend(self.scan_partition(namespace, partition, scanned.last, RECORDS_MAX, false).await?);
+            if scanned.last.is_none() {
+                return Ok(scanned);
+            }
+        }
     }
 
     async fn scan_partition(

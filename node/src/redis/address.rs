@@ -1,0 +1,37 @@
+//! PURE. A node's address in the form that Sentinel clients expect: host and port apart.
+
+use std::net::IpAddr;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Address {
+    /// A name or an IP address, without brackets.
+    pub(super) host: String,
+    pub(super) port: u16,
+}
+
+impl Address {
+    /// Parses `host:port`.
+    pub(super) fn parse(address: &str) -> Option<Self> {
+        let (host, port) = address.rsplit_once(':')?;
+        let host = host.trim_start_matches('[').trim_end_matches(']');
+        // A dual-stack socket reports an IPv4 connection with a mapped IPv6 address.
+        let host =
+            host.parse::<IpAddr>().map_or_else(|_| host.to_owned(), |ip| ip.to_canonical().to_string());
+        Some(Self { host, port: port.parse().ok()? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_have_the_form_that_clients_connect_to() {
+        for (address, host) in
+            [("eu-1.example:7", "eu-1.example"), ("[::1]:7", "::1"), ("[::ffff:10.0.0.1]:7", "10.0.0.1")]
+        {
+            assert_eq!(Address::parse(address), Some(Address { host: host.to_owned(), port: 7 }));
+        }
+        assert_eq!(Address::parse(""), None);
+    }
+}

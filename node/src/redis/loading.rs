@@ -1,0 +1,56 @@
+//! Responds to clients while the node starts, so that they try another node instead of waiting in the accept queue.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio_util::sync::CancellationToken;
+
+use super::commands::info_while_starting;
+use super::error::LOADING;
+use super::listener::{Established, Incoming, RedisListener};
+use super::protocol::{Limits, Reader, Reply, Version};
+
+/// Clients are not authenticated here, so they get little memory and time.
+const LIMITS: Limits = Limits { parts_max: 1 << 10, bytes_max: 64 << 10, commands_max: 1 };
+const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
+
+impl RedisListener {
+    /// Reports `LOADING` to clients until `start` completes. Their connections are then closed, because their `AUTH` and
+    /// `SELECT` commands had no effect.
+    pub async fn report_loading_during<T>(&mut self, start: impl Future<Output = T>) -> T {
+        let started = CancellationToken::new();
+        let _close_connections = started.clone().drop_guard();
+        let mut start = pin!(start);
+        loop {
+            let incoming = tokio::select! {
+                biased;
+                outcome = &mut start => return outcome,
+                incoming = self.accept() => incoming,
+            };
+            if let Some(incoming) = incoming {
+                let serve = tokio::time::timeout(CONNECTION_LIFETIME, serve(incoming));
+                let serve = started.clone().run_until_cancelled_owned(serve);
+                self.env.spawn.spawn("redis.loading", Box::pin(async { _ = serve.await }));
+            }
+        }
+    }
+}
+
+async fn serve(incoming: Incoming) -> Option<()> {
+    let Established { mut stream, _slot, .. } = incoming.establish().await?;
+    let mut reader = Reader::default();
+    loop {
+        while reader.fill(LIMITS).ok()? {
+            let is_info = reader.take().first().is_some_and(|name| name.eq_ignore_ascii_case(b"info"));
+            let reply = if is_info { info_while_starting() } else { Reply::Error(LOADING.to_owned()) };
+            let mut output = Vec::new();
+            reply.write(Version::Two, &mut output);
+            stream.write_all(&output).await.ok()?;
+        }
+        stream.flush().await.ok()?;
+        let received = poll_fn(|cx| reader.receive(|input| pin!(stream.read_buf(input)).poll(cx))).await;
+        received.ok().filter(|bytes| *bytes > 0)?;
+    }
+}

@@ -1,0 +1,211 @@
+//! What operators and their tools see of the Redis port: discovery, health, limits and statistics.
+
+use std::process::Stdio;
+use std::time::Duration;
+
+use sojourn_node::env::{Network, TcpNetwork};
+use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
+use sojourn_proto::cluster::v1::{NodeAction, NodeChange};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use crate::redis::{Redis, listening, two_regions};
+use crate::support::daemon::{Daemon, Running, ask, command};
+use crate::support::nodes::{World, free_address, settled, until};
+
+const LOADING: &str = "LOADING Redis is loading the dataset in memory";
+const DEADLINE: Duration = Duration::from_secs(30);
+
+async fn send(stream: &mut TcpStream, parts: &[&str]) {
+    let bulks: String = parts.iter().map(|part| format!("${}\r\n{part}\r\n", part.len())).collect();
+    stream.write_all(format!("*{}\r\n{bulks}", parts.len()).as_bytes()).await.unwrap();
+}
+
+async fn expect(stream: &mut TcpStream, expected: &str) {
+    let mut received = vec![0; expected.len()];
+    timeout(DEADLINE, stream.read_exact(&mut received)).await.unwrap().unwrap();
+    assert_eq!(String::from_utf8_lossy(&received), expected);
+}
+
+async fn read_until_closed(stream: &mut TcpStream) -> String {
+    let mut received = String::new();
+    timeout(DEADLINE, stream.read_to_string(&mut received)).await.unwrap().unwrap();
+    received
+}
+
+#[track_caller]
+fn assert_lines(text: &str, expected: &[&str]) {
+    for line in expected {
+        assert!(text.lines().any(|actual| actual == *line), "no {line} in {text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ready_node_names_itself_as_the_master_and_a_drained_one_sends_clients_away() {
+    let world = World::new(&[("eu", "eu-1"), ("eu", "eu-2")]);
+    let addresses = [free_address(), free_address()];
+    let settings = "advertise = 'eu-2.example:6379'\nsentinel_master_name = 'sessions'\n";
+    let nodes = [
+        world.start(0, &listening(&addresses[0])).await,
+        world.start(1, &(listening(&addresses[1]) + settings)).await,
+    ];
+    settled(&nodes).await;
+    let mut first = Redis::connect(&addresses[0]).await;
+    let commands = [
+        ("SENTINEL get-master-addr-by-name mymaster", &*addresses[0].replace(':', " ")),
+        ("SENTINEL master other", "ERR No such master with that name"),
+        ("SENTINEL sentinels mymaster", ""),
+        ("SENTINEL master", "ERR wrong number of arguments for 'sentinel|master' command"),
+        ("ROLE", "master 0"),
+    ];
+    first.assert_all(&commands).await;
+    let masters = Redis::connect(&addresses[1]).await.ask("SENTINEL masters").await;
+    assert!(masters.starts_with("name sessions ip eu-2.example port 6379"), "{masters}");
+
+    let mut established = TcpStream::connect(&addresses[1]).await.unwrap();
+    send(&mut established, &["SENTINEL", "get-master-addr-by-name", "mymaster"]).await;
+    expect(&mut established, "*-1\r\n").await;
+    let cluster = ClusterServiceClient::new(world.channel_as(0, "operator"));
+    let drain = NodeChange { node: "eu-2".into(), action: NodeAction::Drain.into(), ..Default::default() };
+    until("draining", || async { cluster.clone().change_nodes(drain.clone()).await.is_ok() }).await;
+    assert_eq!(read_until_closed(&mut established).await, "");
+    let mut drained = Redis::connect(&addresses[1]).await;
+    drained.assert_all(&[("PING", LOADING), ("ROLE", LOADING), ("SENTINEL masters", LOADING)]).await;
+    assert_lines(&drained.ask("INFO").await, &["loading:1"]);
+    for node in nodes {
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_that_waits_for_its_cluster_reports_loading() {
+    let world = World::new(&[("eu", "eu-1"), ("eu", "eu-2")]);
+    let address = free_address();
+    let config = world.dir().join("eu-2.toml");
+    std::fs::write(&config, world.config_text(1, &listening(&address))).unwrap();
+    let _running = Running(command(&config).stderr(Stdio::null()).spawn().unwrap());
+    until("listening", async || TcpStream::connect(&address).await.is_ok()).await;
+    let mut early = TcpStream::connect(&address).await.unwrap();
+    send(&mut early, &["SELECT", "1"]).await;
+    expect(&mut early, &format!("-{LOADING}\r\n")).await;
+    assert_lines(&Redis::connect(&address).await.ask("INFO").await, &["loading:1"]);
+
+    let seed = world.start(0, "").await;
+    world.attach(1).await;
+    assert_eq!(read_until_closed(&mut early).await, "", "its SELECT had no effect");
+    assert_eq!(Redis::connect(&address).await.ask("PING").await, "PONG");
+    seed.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn info_and_metrics_count_keys_commands_and_connections() {
+    let address = free_address();
+    let operations = free_address();
+    let settings =
+        format!("[api]\nhealth_listen = '{operations}'\n{}connections_max = 1\n", listening(&address));
+    let daemon = Daemon::new(&settings);
+    let _running = Running(daemon.command().stderr(Stdio::null()).spawn().unwrap());
+    daemon.world.attach(0).await;
+    let mut client = Redis::connect(&address).await;
+    let commands = [
+        ("SET a x", "OK"),
+        ("SET b x EX 600", "OK"),
+        ("INCR a", "ERR value is not an integer or out of range"),
+        ("SELECT 3", "OK"),
+        ("SET c x", "OK"),
+        ("CONFIG GET maxc* databases", "databases 16 maxclients 1"),
+        ("COMMAND INFO mset absent rename", "mset -3 write 1 -1 2 nil rename 3 write 1 2 1"),
+    ];
+    client.assert_all(&commands).await;
+    let mut rejected = TcpStream::connect(&address).await.unwrap();
+    send(&mut rejected, &["PING"]).await;
+    assert_eq!(read_until_closed(&mut rejected).await, "-ERR max number of clients reached\r\n");
+
+    until("counted", async || client.ask("INFO stats").await.contains("rejected_connections:1")).await;
+    let info = client.ask("INFO all").await;
+    let lines = [
+        "loading:0",
+        "connected_clients:1",
+        "cmdstat_incr:calls=1,usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls=1",
+        "db0:keys=2,expires=1,avg_ttl=0",
+        "db3:keys=1,expires=0,avg_ttl=0",
+    ];
+    assert_lines(&info, &lines);
+    assert!(!info.contains("used_memory:0\r\n"), "{info}");
+    assert!(!client.ask("INFO").await.contains("cmdstat_"));
+    client.assert_all(&[("INFO Cluster", "# Cluster\r\ncluster_enabled:0\r\n"), ("INFO absent", "")]).await;
+    let metrics = [
+        "sojourn_redis_commands_total{command=\"set\"} 3.0",
+        "sojourn_redis_command_errors_total{command=\"incr\"} 1.0",
+        "sojourn_redis_connections 1.0",
+        "sojourn_redis_rejected_connections_total 1.0",
+    ];
+    assert_lines(&ask(&operations, "/metrics").unwrap(), &metrics);
+
+    drop(client);
+    let is_closed = |page: String| page.contains("sojourn_redis_connections 0");
+    until("closed", async || ask(&operations, "/metrics").is_some_and(is_closed)).await;
+    assert_eq!(Redis::connect(&address).await.ask("PING").await, "PONG");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn info_estimates_the_keys_of_a_large_database() {
+    let world = World::new(&[("eu", "eu-1")]);
+    let address = free_address();
+    let node = world.start(0, &listening(&address)).await;
+    let mut client = Redis::connect(&address).await;
+    for batch in 0..30 {
+        let commands: Vec<_> = (0..500).map(|key| format!("SET {batch}:{key} x")).collect();
+        client.ask_together(&commands).await;
+    }
+    let info = client.ask("INFO keyspace").await;
+    let keys: u32 = info.split(['=', ',']).nth(1).unwrap().parse().unwrap();
+    assert!((14_000..16_000).contains(&keys), "{info}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_messages_reach_other_nodes_or_are_rejected() {
+    let (_world, addresses, nodes) = two_regions().await;
+    let mut subscriber = TcpStream::connect(&addresses[1]).await.unwrap();
+    send(&mut subscriber, &["SUBSCRIBE", "c"]).await;
+    expect(&mut subscriber, "*3\r\n$9\r\nsubscribe\r\n$1\r\nc\r\n:1\r\n").await;
+    let mut publisher = TcpStream::connect(&addresses[0]).await.unwrap();
+    // The subscription reaches the other node asynchronously.
+    until("subscribed", async || {
+        send(&mut publisher, &["PUBLISH", "c", "probe"]).await;
+        expect(&mut publisher, ":0\r\n").await;
+        timeout(Duration::from_millis(100), subscriber.peek(&mut [0])).await.is_ok()
+    })
+    .await;
+    send(&mut publisher, &["PUBLISH", "c", &"x".repeat(5 << 20)]).await;
+    expect(&mut publisher, "-ERR a message and its channel name are limited to 4000000 bytes\r\n").await;
+
+    let largest = "#".repeat(3_999_999);
+    send(&mut publisher, &["PUBLISH", "c", &largest]).await;
+    let mut received = Vec::new();
+    while !received.ends_with(b"#\r\n") {
+        assert_ne!(timeout(DEADLINE, subscriber.read_buf(&mut received)).await.unwrap().unwrap(), 0);
+    }
+    assert!(received.ends_with(format!("{largest}\r\n").as_bytes()));
+    for node in nodes {
+        node.stop().await;
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn accepted_connections_have_a_keepalive_timer() {
+    const KEEPALIVE_TIMER: &str = "02:";
+    let mut listener = TcpNetwork.listen("127.0.0.1:0").await.unwrap();
+    let client = TcpStream::connect(listener.local_address().unwrap()).await.unwrap();
+    let _accepted = listener.accept().await.unwrap();
+    let local = format!("0100007F:{:04X}", client.peer_addr().unwrap().port());
+    let peer = format!("0100007F:{:04X}", client.local_addr().unwrap().port());
+    let has_timer = |socket: &str| {
+        let fields: Vec<_> = socket.split_whitespace().collect();
+        fields[1] == local && fields[2] == peer && fields[5].starts_with(KEEPALIVE_TIMER)
+    };
+    until("a timer", async || std::fs::read_to_string("/proc/net/tcp").unwrap().lines().any(has_timer)).await;
+}
