@@ -6,12 +6,15 @@
 //! | 2 | cb2038a | killed: the last changes are in the log alone, which lies in the database |
 //! | 3 | 8045410 | killed |
 //! | 4 | 8045410, with a key of its own of 32 bytes 0x0d for the disk of format 3 | killed |
+//! | 5 | 17293d7, through its Redis port; see `redis_keys` | killed |
 //!
 //! `data.tar.gz` is the data directory of the node eu-1 of `sojourn up --regions eu --nodes 1`, with a
 //! cluster key of 32 bytes 0x5a. `sessions.json` says what was made in it, and when.
 
+mod redis_keys;
+
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,16 +76,26 @@ async fn data_of_format_4_opens_whole() {
     opens_whole("format_4").await;
 }
 
-/// A world whose first node has the data of a format.
-fn unpacked(format: &str) -> (World, Made, Environment) {
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/node/formats").join(format);
-    let made: Made = serde_json::from_slice(&fs::read(data.join("sessions.json")).unwrap()).unwrap();
+fn fixture(format: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/node/formats").join(format)
+}
+
+/// A world whose first node has the data of a format, and a clock that resumes when that node stopped.
+fn restore(format: &str, stopped_at_ms: u64) -> (World, Environment) {
     let world = World::new(&[("eu", "eu-1"), ("eu", "eu-2")]);
-    let archive = data.join("data.tar.gz");
+    let archive = fixture(format).join("data.tar.gz");
     let unpacked = Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(world.dir()).status().unwrap();
     assert!(unpacked.success());
-    let clock = Arc::new(Since { stopped_at_ms: made.stopped_at_ms, clock: SystemClock::new() });
-    (world, made, Environment { clock, ..Environment::real() })
+    let clock = Arc::new(Since { stopped_at_ms, clock: SystemClock::new() });
+    (world, Environment { clock, ..Environment::real() })
+}
+
+/// Restores a fixture that has a `sessions.json`.
+fn unpacked(format: &str) -> (World, Made, Environment) {
+    let made: Made =
+        serde_json::from_slice(&fs::read(fixture(format).join("sessions.json")).unwrap()).unwrap();
+    let (world, env) = restore(format, made.stopped_at_ms);
+    (world, made, env)
 }
 
 #[tokio::test(flavor = "multi_thread")]
