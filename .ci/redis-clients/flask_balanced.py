@@ -8,6 +8,7 @@ from queue import Queue
 import flask
 import flask_session
 import redis
+from sites import TIMEOUT_S
 
 CONNECTIONS = 9
 USERS = 6
@@ -18,7 +19,9 @@ def application(port: int) -> flask.Flask:
     """An application whose logout keeps the session and only removes the user, as Flask-Login does."""
     app = flask.Flask("shop")
     # A first-in, first-out pool sends even one request's read and write to different nodes, as a busy pool does.
-    pool = redis.BlockingConnectionPool(host="127.0.0.1", port=port, max_connections=CONNECTIONS, queue_class=Queue)
+    pool = redis.BlockingConnectionPool(
+        host="127.0.0.1", port=port, max_connections=CONNECTIONS, queue_class=Queue, socket_timeout=TIMEOUT_S
+    )
     app.config.update(TESTING=True, SESSION_TYPE="redis", SESSION_REDIS=redis.Redis(connection_pool=pool))
     flask_session.Session(app)
 
