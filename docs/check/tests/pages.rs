@@ -10,8 +10,8 @@ use sojourn_docs::{Block, PROGRAMS, Page, commands, pages};
 const SYSTEM_PROGRAMS: [&str; 9] =
     ["curl", "docker", "git", "kubectl", "openssl", "redis-cli", "scp", "ssh", "systemctl"];
 
-/// Scripts of `deploy/`, which the gate runs or checks.
-const SCRIPTS: [&str; 5] = ["build", "drill", "drill-alerts", "drill-growth", "scale-in"];
+/// Scripts of `deploy/` and `.ci/`, which the gate runs or checks.
+const SCRIPTS: [&str; 6] = ["build", "drill", "drill-alerts", "drill-growth", "run", "scale-in"];
 
 /// Sections of TOML files that are no node's configuration.
 const OTHER_SECTIONS: [&str; 5] = ["dependencies", "fault", "grant", "limit", "quota"];
