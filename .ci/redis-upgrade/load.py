@@ -27,13 +27,18 @@ class Load:
 
     def advance(self, writes):
         """Waits until each scenario has made so many more writes."""
-        targets = {client: client.acknowledged + writes for client in self.clients}
+        starts = [client.acknowledged for client in self.clients]
+        # Each write has its own deadline, so that a slow machine is not mistaken for a stalled cluster.
+        for count in range(1, writes + 1):
+            for client, scenario, start in zip(self.clients, SCENARIOS, starts, strict=True):
+                self._await(client, start + count, scenario.__name__)
 
+    def _await(self, client, acknowledged, name):
         def has_advanced():
             self._raise_failures()
-            return all(client.acknowledged >= target for client, target in targets.items())
+            return client.acknowledged >= acknowledged
 
-        wait_until(has_advanced, "all scenarios have advanced")
+        wait_until(has_advanced, f"write {acknowledged} of the scenario {name} is acknowledged")
 
     def stop(self):
         self.is_stopping.set()

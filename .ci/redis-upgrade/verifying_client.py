@@ -30,22 +30,36 @@ class Client:
         self.connections = {}
         # The last acknowledged content of each key.
         self.contents = {}
+        # For each key, the processes that have caught up with that content.
+        self.readers = {}
         self.acknowledged = 0
         self.unknown_outcomes = Counter()
 
     def apply(self, write):
         """Returns once all serving nodes have the write. If its outcome is unknown, the key is no longer tracked."""
-        previous = self.contents.pop(write.key, None)
+        key = write.key
+        previous = self.contents.pop(key, None)
+        # Replication between regions is asynchronous, so a node that has just restarted may still lack the last write.
+        current = self.readers.pop(key, None)
+        if current is not None:
+            for node in self.nodes:
+                if node.process not in current and self._await(node, key, previous, f"before {write.command[0]} {key}"):
+                    current.add(node.process)
         try:
-            node, reply = self._send(write.command)
+            node, reply = self._send(write.command, current)
         except UnknownOutcome as outcome:
             self.unknown_outcomes[str(outcome)] += 1
             raise
-        what = f"{write.command[0]} {write.key} at {self._describe(node)}"
+        what = f"{write.command[0]} {key} at {self._describe(node)}"
         expect(reply, write.reply, what)
+        readers = set()
         for reader in self.nodes:
-            self._await(reader, write, previous, f"after {what}")
-        self.contents[write.key] = write.content
+            process = reader.process
+            is_current = current is None or process in current
+            if self._await(reader, key, write.content, f"after {what}", [previous] if is_current else None):
+                readers.add(process)
+        self.contents[key] = write.content
+        self.readers[key] = readers
         self.acknowledged += 1
 
     def verify(self):
@@ -58,29 +72,31 @@ class Client:
     def time_to_live(self, node, key):
         return self._call(node, "TTL", key)
 
-    def _send(self, command):
+    def _send(self, command, processes):
         for node in random.sample(self.nodes, len(self.nodes)):
-            if node.is_serving:
+            if node.is_serving and (processes is None or node.process in processes):
                 with contextlib.suppress(ForwardingFault):
                     return node, self._call(node, *command)
         raise Failure(f"every node rejects {command[0]}")
 
-    def _await(self, node, write, previous, context):
+    def _await(self, node, key, content, context, allowed=None):
+        """Returns False if the node stops first. `allowed` lists what else it may return meanwhile; None: anything."""
         deadline = time.monotonic() + DEADLINE_S
         while node.is_serving:
             try:
-                seen = self._read(node, write.key, write.content)
+                seen = self._read(node, key, content)
             except ForwardingFault:
-                return
+                return True
             except UnknownOutcome as outcome:
                 seen = outcome
             else:
-                if seen == write.content:
-                    return
-                if seen or previous:
-                    expect(seen, previous, f"{context}, the older content at {self._describe(node)}")
+                if seen == content:
+                    return True
+                is_allowed = allowed is None or (seen or None) in [other or None for other in allowed]
+                require(is_allowed, f"{context}, {self._describe(node)} returns {seen!r:.200}, not {allowed!r:.200}")
             require(time.monotonic() < deadline, f"{context}, {self._describe(node)} still returns {seen!r:.200}")
             time.sleep(POLL_S)
+        return False
 
     def _read(self, node, key, like):
         if isinstance(like, dict):
