@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::channels::Channels;
-use super::commands::Command;
+use super::commands::{Command, audit_name};
 use super::discards::DiscardLog;
 use super::error::{Answer, LOADING, error};
 use super::events::Events;
@@ -81,7 +81,7 @@ impl Client {
     /// Admits one command.
     #[inline]
     pub(super) fn permit(&self, command: &'static str, role: Role) -> Answer<Permit<'_>> {
-        Ok(Permit::request(&self.caller, command, role, self.namespace())?)
+        Ok(Permit::request(&self.caller, audit_name(command), role, self.namespace())?)
     }
 
     #[inline]
@@ -150,7 +150,7 @@ impl Client {
         result
     }
 
-    /// The current versions of some keys.
+    /// The versions of some keys. Every later read in the region returns these versions or newer ones.
     pub(super) async fn versions(&self, permit: &Permit<'_>, names: BTreeSet<Bytes>) -> Answer<Watched> {
         let mut versions = Watched::new();
         let read = |keys: Vec<(&[u8], Opened<'_>)>, _: &Context<'_>| {
@@ -158,7 +158,9 @@ impl Client {
                 keys.iter().map(|(name, opened)| (Bytes::copy_from_slice(name), opened.version())).collect();
             Decision::Commit(Vec::new())
         };
-        let access = KeyAccess { writes: false, looks_up: false, locks_first: false };
+        // A write that changes nothing waits until the versions it saw are acknowledged. After a plain read, the next
+        // `GET` could still get an older value from another replica, and `EXEC` would not notice.
+        let access = KeyAccess { writes: true, looks_up: false, locks_first: false };
         self.shared.keys.execute(permit, names.into_iter().collect(), access, None, read).await?;
         Ok(versions)
     }

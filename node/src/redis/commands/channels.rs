@@ -59,9 +59,8 @@ impl Client {
             (_, [action, names @ ..]) => match name_of(action).as_ref() {
                 "NUMPAT" => Ok(count(channels.patterns())),
                 "NUMSUB" => {
-                    let heard =
-                        names.iter().map(|name| (Reply::Bulk(name.clone()), count(channels.listeners(name))));
-                    Ok(Reply::Map(heard.collect()))
+                    let heard = |name: &Bytes| [Reply::Bulk(name.clone()), count(channels.listeners(name))];
+                    Ok(Reply::Array(names.iter().flat_map(heard).collect()))
                 }
                 _ => error(format!("ERR unknown subcommand '{}' of PUBSUB", text(action))),
             },

@@ -1,6 +1,7 @@
 //! PURE. All commands, with what must be known about each before it runs.
 
 use std::ops::Deref;
+use std::sync::LazyLock;
 
 use self::KeyPositions::{All, First, Pairs};
 use super::arguments::{text, wrong_count};
@@ -224,4 +225,12 @@ impl KeyCommand {
         }
         (self.handler)(transaction, args)
     }
+}
+
+/// The name of a command in the audit log, which has it in upper case.
+#[inline]
+pub(in crate::redis) fn audit_name(name: &'static str) -> &'static str {
+    static NAMES: LazyLock<Vec<String>> =
+        LazyLock::new(|| COMMANDS.iter().map(|spec| spec.name.to_uppercase()).collect());
+    COMMANDS.iter().position(|spec| spec.name == name).map_or(name, |index| &NAMES[index])
 }
