@@ -84,6 +84,9 @@ impl RedisServer {
     pub async fn serve(self, mut listener: RedisListener, stopping: CancellationToken) {
         let receive = stopping.clone().run_until_cancelled_owned(receive_broadcasts(self.shared.clone()));
         self.env.spawn.spawn("redis.broadcasts", Box::pin(async { receive.await.unwrap_or_default() }));
+        let keys = self.shared.keys.clone();
+        let switch = stopping.clone().run_until_cancelled_owned(async move { keys.switch_format().await });
+        self.env.spawn.spawn("redis.format", Box::pin(async { switch.await.unwrap_or_default() }));
         self.env.spawn.spawn("redis.expiries", Box::pin(run_upkeep(self.shared.clone(), stopping.clone())));
         self.accept(&mut listener, &stopping).await;
     }

@@ -28,6 +28,7 @@ mod redis_bursts;
 mod redis_frameworks;
 mod redis_lifetime;
 mod redis_operations;
+mod redis_records;
 mod secrets;
 mod single_node;
 mod stop;

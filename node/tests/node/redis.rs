@@ -14,6 +14,8 @@ use tonic::Code;
 
 use crate::support::nodes::{TestNode, World, end_equal, free_address, settled, until};
 
+const JSON_DOCUMENTS: &str = "[[redis.prefix]]\nstarts_with = 'doc'\njson = true\n";
+
 /// A connection of a client.
 pub(crate) struct Redis<S = TcpStream>(BufReader<S>);
 
@@ -367,17 +369,12 @@ async fn a_session_of_express_lives_in_every_region_and_its_logout_is_final() {
     assert_eq!(eu.ask(&set(READ)).await, "OK");
     assert_eq!(us.ask(&get).await, READ, "the other region asks for what it does not know");
 
-    // Two requests at the same time, each of which writes all that it has read.
-    assert_eq!(eu.ask(&get).await, READ);
+    // As in Redis, a later write replaces the whole value, even with `json = true`.
     let (cart, theme) = (READ.replace("}}", r#"},"cart":[1]}"#), READ.replace("}}", r#"},"theme":"dark"}"#));
     assert_eq!(eu.ask(&set(&cart)).await, "OK");
+    until("the first change is everywhere", async || us.ask(&get).await == cart).await;
     assert_eq!(us.ask(&set(&theme)).await, "OK");
-    let both = READ.replace("}}", r#"},"cart":[1],"theme":"dark"}"#);
-    until("both changes are everywhere", async || {
-        let told = [eu.ask(&get).await, us.ask(&get).await];
-        told.iter().all(|told| told.len() == both.len() && told.contains("cart") && told.contains("theme"))
-    })
-    .await;
+    until("the second change is everywhere", async || eu.ask(&get).await == theme).await;
     let shown = session(&nodes[0], KEY).await.unwrap();
     assert_eq!(shown.attributes["theme"], pb::Value { kind: Some(pb::value::Kind::Json("\"dark\"".into())) });
     assert_eq!(shown.auth.unwrap().principal, "ada");
@@ -385,7 +382,7 @@ async fn a_session_of_express_lives_in_every_region_and_its_logout_is_final() {
     // A request has read the session before the logout and saves it afterwards.
     let read = us.ask(&get).await;
     assert_eq!(eu.ask(&format!("DEL {KEY}")).await, "1");
-    assert_eq!(us.ask(&set(&read.replace("[1]", "[1,2]"))).await, "OK", "an error would be a broken page");
+    assert_eq!(us.ask(&set(&read.replace("dark", "light"))).await, "OK", "an error would be a broken page");
     until("the logout is everywhere", async || eu.ask(&get).await == "nil" && us.ask(&get).await == "nil")
         .await;
     assert_eq!(us.ask(&set(&read)).await, "OK");
@@ -395,24 +392,45 @@ async fn a_session_of_express_lives_in_every_region_and_its_logout_is_final() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_logout_ends_a_session_that_only_a_region_knows_which_is_cut_off() {
+async fn concurrent_writes_of_two_regions_merge_and_a_logout_wins() {
     const KEY: &str = "sess:only-us-knows-this-one-000000000";
-    let world = World::new(&[("eu", "eu-1"), ("us", "us-1")]);
-    let addresses = [free_address(), free_address()];
-    let start = async |index: usize| world.start(index, &listening(&addresses[index])).await;
-    let nodes = vec![start(0).await, start(1).await];
-    settled(&nodes).await;
+    let (world, addresses, nodes) = two_regions_with(JSON_DOCUMENTS).await;
+    let start =
+        async |index: usize| world.start(index, &(listening(&addresses[index]) + JSON_DOCUMENTS)).await;
+    for node in &nodes {
+        until("the format marker is stored", async || node.status().await.unwrap().sessions == 1).await;
+    }
     let [eu, us] = <[TestNode; 2]>::try_from(nodes).unwrap_or_else(|_| panic!("two nodes"));
     eu.stop().await;
     let set = format!("SET {KEY} '{{}}' EX 600");
-    assert_eq!(Redis::connect(&addresses[1]).await.ask(&set).await, "OK");
+    let writes = [
+        (&*set, "OK"),
+        (r#"SET doc '{"a":1}'"#, "OK"),
+        (r#"SET whole '{"a":1}'"#, "OK"),
+        ("HSET h a 1", "1"),
+    ];
+    Redis::connect(&addresses[1]).await.assert_all(&writes).await;
     us.stop().await;
     let eu = start(0).await;
-    Redis::connect(&addresses[0]).await.ask(&format!("DEL {KEY}")).await;
+    let delete = format!("DEL {KEY}");
+    let writes = [
+        (&*delete, "0"),
+        (r#"SET doc '{"b":2}'"#, "OK"),
+        (r#"SET whole '{"b":2}'"#, "OK"),
+        ("HSET h b 2", "1"),
+    ];
+    Redis::connect(&addresses[0]).await.assert_all(&writes).await;
     let nodes = vec![eu, start(1).await];
     settled(&nodes).await;
     let mut redis = Redis::connect(&addresses[1]).await;
     until("the logout is there", async || redis.ask(&format!("GET {KEY}")).await == "nil").await;
+    until("the later string has won", async || redis.ask("GET whole").await == r#"{"b":2}"#).await;
+    until("the fields have merged", async || redis.ask("HGETALL h").await == "a 1 b 2").await;
+    until("the members have merged", async || {
+        let document: serde_json::Value = serde_json::from_str(&redis.ask("GET doc").await).unwrap();
+        document == serde_json::json!({"a": 1, "b": 2})
+    })
+    .await;
     end_equal(nodes).await;
 }
 

@@ -15,6 +15,8 @@ use crate::support::nodes::{TestNode, World, assert_refused, free_address, until
 
 const DAY_MS: u64 = 86_400_000;
 const KEY: &str = "sess:8Zq0V1n0Jm2lq7a9dXk3Tb5cWn7eYp2g";
+/// The record that marks the switch to format 6 stays.
+const MARKERS: u64 = 1;
 /// 31 days, as Flask has it.
 const TTL_S: u64 = 2_678_400;
 
@@ -73,7 +75,7 @@ async fn a_session_in_use_lives_on_stays_listed_and_its_logout_is_final() {
         redis.assert_all(&[(&touch, "0"), (&format!("GET {KEY}"), "nil")]).await;
         calendar.pass_days(30);
     }
-    until("all records are gone", async || node.status().await.unwrap().sessions == 0).await;
+    until("all records are gone", async || node.status().await.unwrap().sessions == MARKERS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,7 +87,7 @@ async fn an_end_is_remembered_for_90_days() {
     calendar.pass_days(80);
     assert_eq!(redis.ask("DEL sess:deleted0000000000000000000000000").await, "1");
     calendar.pass_days(89);
-    until("the idle one is gone", async || node.status().await.unwrap().sessions == 1).await;
+    until("the idle one is gone", async || node.status().await.unwrap().sessions == MARKERS + 1).await;
     redis
         .assert_all(&[
             ("SET sess:deleted0000000000000000000000000 late", "OK"),
@@ -93,7 +95,7 @@ async fn an_end_is_remembered_for_90_days() {
         ])
         .await;
     calendar.pass_days(2);
-    until("both are gone", async || node.status().await.unwrap().sessions == 0).await;
+    until("both are gone", async || node.status().await.unwrap().sessions == MARKERS).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -109,4 +111,24 @@ async fn a_policy_sets_an_absolute_end_and_grpc_clients_always_have_one() {
     }
     let create = pb::CreateRequest { namespace: "shop".into(), open_ended: true, ..Default::default() };
     assert_refused(node.sessions().create(create).await, Code::InvalidArgument, "INVALID_FIELD");
+}
+
+/// The daily pass runs on the runtime's clock, which only a single-threaded runtime can set ahead.
+#[tokio::test]
+async fn a_logout_of_a_key_without_a_ttl_outlasts_the_record_of_the_logout() {
+    let (_world, node, mut redis, calendar) = start().await;
+    let save = format!(r#"SET {KEY} '{{"passport":{{"user":"ada"}}}}'"#);
+    redis.assert_all(&[(&save, "OK"), (&format!("TTL {KEY}"), "-1"), ("SET plain v", "OK")]).await;
+    let (namespace, principal) = ("redis".into(), "ada".into());
+    let end = directory::EndAllSessionsRequest { namespace, principal, ..Default::default() };
+    DirectoryServiceClient::new(node.channel.clone()).end_all_sessions(end).await.unwrap();
+    for _ in 0..15 {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_secs(61)).await;
+        tokio::time::resume();
+        assert_eq!(redis.ask(&format!("GET {KEY}")).await, "nil");
+    }
+    calendar.pass_days(400);
+    until("only the plain key is left", async || node.status().await.unwrap().sessions == MARKERS + 1).await;
+    redis.assert_all(&[(&format!("GET {KEY}"), "nil"), ("GET plain", "v"), ("TTL plain", "-1")]).await;
 }

@@ -39,7 +39,8 @@ pub(super) enum Kind {
 const LOOKS_ELSEWHERE: u32 = 100;
 /// After how many looks they are told again that somebody listens here.
 const LOOKS_BETWEEN: u32 = 20;
-/// For how many looks an expiry is remembered, since several nodes may tell it. No key that is written anew ends sooner.
+/// For how many looks an expiry is remembered, because several nodes may report it. A second expiry of the same key
+/// within that time is taken for the first.
 const LOOKS_EXPIRED: u32 = 9;
 
 /// Who listens to what.

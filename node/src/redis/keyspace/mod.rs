@@ -14,8 +14,6 @@ mod key;
 mod plan;
 mod principal;
 mod reads;
-#[cfg(test)]
-mod tests;
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,11 @@
 //! The switch to records with generations (format 6).
 //!
-//! The last release cannot decode them, so none is written until every member is known to support them. The first node
-//! that needs to write a key after that creates a marker in the global partition. The marker replicates and is stored, so
-//! the decision survives restarts and network partitions.
+//! The last release cannot decode them, so none is written until every member is known to support them. Nodes with a
+//! Redis port then create a marker in the global partition. The marker replicates and is stored, so the decision survives
+//! restarts and network partitions.
 
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use super::Keys;
 use crate::coordinator::Deadline;
@@ -12,6 +13,7 @@ use crate::session::Key;
 use crate::status::{Failure, Reason};
 
 const MARKER_NAMESPACE: &str = "sojourn";
+const SWITCH_RETRY: Duration = Duration::from_millis(200);
 
 pub(super) fn marker(key_secret: &[u8; 32]) -> Key {
     Key::global(key_secret, "feature", &["generations"])
@@ -40,6 +42,15 @@ impl Keys {
         }
         self.coordinator.put_marker(self.format_marker, MARKER_NAMESPACE, deadline).await?;
         Ok(self.load_format().await)
+    }
+
+    /// Switches the cluster as soon as that is safe. Waiting for the first write would leave a region that is unreachable
+    /// at that moment in the old format, where its deletes lose to the generations of the others.
+    pub(crate) async fn switch_format(&self) {
+        let enable = |deadline| self.enable_generations(deadline);
+        while !matches!(self.coordinator.admitted(None, enable).await, Ok(true)) {
+            tokio::time::sleep(SWITCH_RETRY).await;
+        }
     }
 
     /// Prepares the import of a record with a generation, and returns the limits that apply to it.
