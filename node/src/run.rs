@@ -291,7 +291,7 @@ impl RedisDoor {
 
     fn serve(self, node: &Node, config: &Config, env: &Environment) {
         let parts = RedisParts {
-            keys: node.api.keys(),
+            keys: node.api.service().keys().clone(),
             env: env.clone(),
             config: &config.redis,
             password: self.password,

@@ -7,17 +7,17 @@ use sojourn_proto::feed::v1 as pb;
 use sojourn_proto::feed::v1::explain_service_server::ExplainService;
 use tonic::{Request, Response, Status};
 
-use super::access::Governed;
+use super::access::RequiresGrant;
 use super::handler::Handler;
 use super::status::{Failure, Reason};
 use super::timeout;
-use crate::coordinator::Facts;
 use crate::coordinator::Target;
 use crate::feed::{
     KnownWrite, Verdict, WriteKind, additions, end_by_principal, explain, explain_ended, journal, sort,
 };
 use crate::membership::Membership;
 use crate::replication::{Poll, Unknown};
+use crate::service::Permit;
 use crate::session::{Dot, Liveness, ReplicaId, Session};
 use crate::status::REVOKE_REASON;
 
@@ -39,9 +39,9 @@ impl Explanations {
         Self { handler }
     }
 
-    async fn explain(&self, request: pb::ExplainRequest) -> Result<pb::ExplainResponse, Failure> {
+    async fn explain(&self, permit: &Permit<'_>, session_id: &str) -> Result<pb::ExplainResponse, Failure> {
         let handler = &self.handler;
-        let (target, answers) = handler.ask_for(&request.namespace, &request.session_id).await?;
+        let (target, answers) = handler.ask_for(permit, session_id).await?;
         let unknown = handler.unknown(target, &answers);
         let merged = handler.merged(&answers, &unknown)?;
         // Of one that has ended nothing of its ids is known.
@@ -93,50 +93,34 @@ impl Handler {
     ) -> Result<(Liveness, Option<KnownWrite>), Failure> {
         let now_ms = self.coordinator.engine.trusted_wall_ms()?;
         let liveness = session.liveness(now_ms);
-        let Some(body) = session.body().filter(|_| liveness == Liveness::Live) else {
+        if liveness != Liveness::Live {
+            return Ok((liveness, None));
+        }
+        let Some(denial) = self.coordinator.denial(target.key, &session.encode(), now_ms).await? else {
             return Ok((liveness, None));
         };
-        let auth = body.auth.lowest_privilege().and_then(|write| write.value.as_ref()).map(Into::into);
-        let facts = Facts {
-            target,
-            namespace: &session.birth.namespace,
-            auth: auth.as_ref(),
-            created_ms: session.birth.created.wall_ms(),
-            last_seen_ms: body.last_seen_ms,
-        };
-        match self.coordinator.stands(&facts, now_ms).await {
-            Ok(_) => Ok((liveness, None)),
-            Err(failure) => match (failure.reason(), failure.fact(REVOKE_REASON)) {
-                (Reason::SessionRevoked, Some(reason)) => {
-                    Ok((Liveness::Revoked, Some(end_by_principal(reason))))
-                }
-                (Reason::SessionNotFound, _) => Ok((Liveness::Expired, None)),
-                _ => Err(failure),
-            },
-        }
+        Ok(match denial.failure(now_ms).fact(REVOKE_REASON) {
+            Some(reason) => (Liveness::Revoked, Some(end_by_principal(reason))),
+            None => (Liveness::Expired, None),
+        })
     }
 
     /// Finds a session, and what each replica has of it.
     async fn ask_for(
         &self,
-        namespace: &str,
+        permit: &Permit<'_>,
         id: &str,
     ) -> Result<(Target, Vec<(ReplicaId, Answer)>), Failure> {
-        let found = self.held_target(namespace, id).await?;
-        let mut first = (found, self.ask_replicas(found).await);
-        let is_known = |answers: &[(ReplicaId, Answer)]| {
-            answers.iter().any(|(_, answer)| matches!(answer, Answer::Holds(_)))
-        };
-        if !is_known(&first.1) {
-            // It may have begun with another secret of ids.
-            for other in self.targets(namespace, id)?.into_iter().filter(|other| *other != found) {
-                let answers = self.ask_replicas(other).await;
-                if is_known(&answers) {
-                    first = (other, answers);
-                }
+        let mut first = None;
+        // It may have been created under any of the ID secrets.
+        for target in self.service.find(permit, id).await? {
+            let answers = self.ask_replicas(target).await;
+            if answers.iter().any(|(_, answer)| matches!(answer, Answer::Holds(_))) {
+                return Ok((target, answers));
             }
+            first.get_or_insert((target, answers));
         }
-        Ok(first)
+        first.ok_or_else(Failure::not_found)
     }
 
     /// What each replica of a session has, this node's own among them, by replica id.
@@ -277,9 +261,13 @@ impl ExplainService for Explanations {
         request: Request<pb::ExplainRequest>,
     ) -> Result<Response<pb::ExplainResponse>, Status> {
         let (metadata, extensions, message) = request.into_parts();
-        message.admit(&self.handler.caller(&extensions)).map_err(Failure::into_status)?;
+        let permit = message.permit(&self.handler.caller(&extensions)).map_err(Failure::into_status)?;
         let timeout = timeout::timeout(&metadata)?;
-        let explained = self.handler.coordinator.admitted(timeout, |_| Self::explain(self, message)).await;
+        let explained = self
+            .handler
+            .service
+            .execute(&permit, timeout, |_| Self::explain(self, &permit, &message.session_id))
+            .await;
         explained.map(Response::new).map_err(Failure::into_status)
     }
 }

@@ -7,9 +7,10 @@ use sojourn_proto::session::v1::{PipelineRequest, PipelineResponse};
 use tonic::Status;
 
 use super::ending::Endings;
-use super::handler::{Handler, Hop};
+use super::handler::Handler;
 use super::pipeline::{Answers, Plain};
 use crate::replication::ForwardHandler;
+use crate::service::Origin;
 
 /// Answers calls that are not passed on again.
 pub(super) struct Forwarded {
@@ -28,18 +29,18 @@ impl ForwardHandler for Forwarded {
         let handler = self.handler.clone();
         let calls = calls.map_ok(move |mut message| {
             let calls = message.calls.iter_mut().filter_map(|call| call.call.as_mut());
-            calls.for_each(|call| handler.id_seal.open_call(call));
+            calls.for_each(|call| handler.service.id_seal().open_call(call));
             message
         });
         let answers =
-            Answers::<_, Plain>::new(self.handler.clone(), Hop::Forwarded, caller, calls, &self.endings);
+            Answers::<_, Plain>::new(self.handler.clone(), Origin::Peer, caller, calls, &self.endings);
         if !opens_sealed_ids {
             return answers.boxed();
         }
         let handler = self.handler.clone();
         let sealed = answers.map_ok(move |mut message| {
             let replies = message.replies.iter_mut().filter_map(|reply| reply.reply.as_mut());
-            replies.for_each(|reply| handler.id_seal.seal_reply(reply));
+            replies.for_each(|reply| handler.service.id_seal().seal_reply(reply));
             message
         });
         sealed.boxed()

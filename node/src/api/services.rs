@@ -25,7 +25,6 @@ use super::health;
 use super::metrics::Metrics;
 use super::pipeline::PipelineService;
 use super::session_service::Sessions;
-use super::target::IdSecrets;
 use super::token_endpoints::TokenEndpoints;
 use super::token_service::TokenCalls;
 use crate::access::Access;
@@ -36,8 +35,7 @@ use crate::env::Environment;
 use crate::membership::{Members, MembershipWatch};
 use crate::replication::{ForwardHandler, Lookups, Replication};
 use crate::security::{IdKeys, NodeTls};
-use crate::service::IdSeal;
-use crate::service::keys::{Keys, KeysParts};
+use crate::service::Service;
 use crate::session::ReplicaId;
 use crate::store::Store;
 use crate::telemetry::{Counters, Logs, Readiness, Traces};
@@ -124,25 +122,22 @@ impl Api {
             key_secret: parts.key_secret,
             closing: parts.endings.closing.clone(),
         });
-        let id_seal = IdSeal::new(&parts.key_secret, coordinator.env.rng.clone());
         let coordinator = Arc::new(coordinator);
-        let keys = Keys::new(KeysParts {
-            coordinator: coordinator.clone(),
-            replication: parts.replication.clone(),
-            access: parts.access.clone(),
-            key_secret: parts.key_secret,
-            id_secrets: parts.id_keys.session_secrets(),
-        });
+        let service = Service::new(
+            coordinator.clone(),
+            parts.replication.clone(),
+            parts.access.clone(),
+            &parts.key_secret,
+            &parts.id_keys,
+        );
         let handler = Arc::new(Handler {
+            service: Arc::new(service),
             coordinator,
-            keys,
             replication: parts.replication,
             message_bytes_max: parts.config.transport.message_bytes_max,
             traces: Traces::new(&parts.config.telemetry),
             cores: parts.cores,
             key_secret: parts.key_secret,
-            id_secrets: IdSecrets::new(parts.id_keys.session_secrets()),
-            id_seal,
             access: parts.access,
         });
         Self {
@@ -178,10 +173,10 @@ impl Api {
         Metrics { handler, store, tls }
     }
 
-    /// The request service for Redis keys.
+    /// The request service, for the other front ends.
     #[must_use]
-    pub fn keys(&self) -> Arc<Keys> {
-        self.handler.keys.clone()
+    pub fn service(&self) -> &Arc<Service> {
+        &self.handler.service
     }
 
     /// Answers calls that other nodes pass on.

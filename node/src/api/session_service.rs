@@ -11,12 +11,16 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::Instrument;
 
+use super::convert;
 use super::ending::Endings;
-use super::handler::{Handler, Hop};
+use super::handler::{Handler, Started};
 use super::pipeline::{Answers, Plain, Replies};
 use super::status::{self, Failure, Reason};
 use super::timeout::timeout;
 use crate::access::Caller;
+use crate::coordinator::{LiveRecord, ReadAnswer};
+use crate::service::Origin;
+use crate::session::Key;
 
 /// The service.
 #[derive(Clone)]
@@ -38,22 +42,30 @@ impl Sessions {
     ) -> Response<Answers<Streaming<pb::PipelineRequest>, R>> {
         let caller = self.handler.caller(request.extensions());
         let (handler, calls) = (self.handler.clone(), request.into_inner());
-        let answers = Answers::new(handler, Hop::First, caller, calls, &self.endings);
+        let answers = Answers::new(handler, Origin::Client, caller, calls, &self.endings);
         let mut response = Response::new(answers);
         let incarnation = self.handler.coordinator.engine.origin().incarnation;
         response.metadata_mut().insert(metadata::INCARNATION, incarnation.into());
         response
     }
 
-    async fn answer(&self, metadata: &MetadataMap, caller: &Caller, call: Call) -> Result<Reply, Status> {
+    async fn answer(&self, metadata: &MetadataMap, caller: &Caller, mut call: Call) -> Result<Reply, Status> {
         let timeout = timeout(metadata)?;
         let traceparent = metadata.get("traceparent").and_then(|value| value.to_str().ok());
-        let span = self.handler.span(&call, traceparent.unwrap_or_default());
-        let now =
-            span.in_scope(|| self.handler.refusal(caller, &call).or_else(|| self.handler.call_now(&call)));
-        let reply = match now {
-            Some(reply) => reply,
-            None => Box::pin(self.handler.call_of(caller, call, timeout, Hop::First).instrument(span)).await,
+        let handler = &self.handler;
+        let (method, namespace) = convert::take_scope(&mut call);
+        let span = handler.span(method, traceparent.unwrap_or_default());
+        let permit = span.in_scope(|| handler.service.permit(caller, method, &namespace));
+        let permit = permit.map_err(Failure::into_status)?;
+        let show = |record: LiveRecord<'_>, token: &[u8], key: &Key| {
+            Ok(convert::read_answer(ReadAnswer::of(record, token)?, key, handler.replica_id()))
+        };
+        let reply = match span.in_scope(|| handler.start(&permit, call, Origin::Client, show)) {
+            Started::Read(response) => Reply::Get(response),
+            Started::Replied(reply) => reply,
+            Started::Waiting(pending) => {
+                Box::pin(handler.finish(&permit, pending, timeout).instrument(span)).await
+            }
         };
         match reply {
             Reply::Error(error) => Err(status::status(error)),

@@ -7,18 +7,16 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use sojourn_proto::directory::v1::EndSessionRequest;
 use sojourn_proto::session::v1::RevokeRequest;
-use sojourn_proto::session::v1::pipeline_call::Call;
-use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::token::v1::IntrospectRequest;
 
-use super::access::Governed;
-use super::directory;
-use super::handler::{Handler, Hop};
-use super::ids;
+use super::access::RequiresGrant;
+use super::handler::Handler;
 use super::status::{Failure, Reason};
 use super::token_service::TokenCalls;
 use crate::access::Caller;
+use crate::coordinator::{Operation, RevokeSession};
 use crate::security::PeerIdentity;
+use crate::service::{Request, Wait, is_well_formed};
 use crate::tokens::{Claims, Tokens};
 
 /// What the feed and the audit log tell of a session that ended so.
@@ -74,12 +72,12 @@ impl TokenEndpoints {
         let inactive = || json!({ "active": false });
         let Some(claims) = self.claims(token) else { return Ok(inactive()) };
         let request = IntrospectRequest { namespace: claims.namespace, access_token: token.to_owned() };
-        match request.admit(&caller).map_err(Unanswered::from) {
+        let permit = match request.permit(&caller).map_err(Unanswered::from) {
             Err(Unanswered::NotGranted) => return Ok(inactive()),
-            admitted => admitted?,
-        }
+            permit => permit?,
+        };
         let calls = TokenCalls::new(self.handler.clone(), self.tokens.clone());
-        let found = calls.introspect(request, None).await?;
+        let found = calls.introspect(&permit, request, None).await?;
         let Ok(Value::Object(mut claims)) = serde_json::from_str(&found.claims) else {
             return Ok(inactive());
         };
@@ -121,25 +119,20 @@ impl TokenEndpoints {
             reason: REVOKE_REASON.to_owned(),
             ..Default::default()
         };
-        let serve = |request, deadline| self.handler.end_session(request, deadline);
-        directory::answer(&self.handler, caller, request, None, serve).await.map(drop)
+        let permit = request.permit(caller)?;
+        let end = |deadline| self.handler.end_session(request, deadline);
+        self.handler.service.execute(&permit, None, end).await.map(drop)
     }
 
     async fn end_session(&self, caller: &Caller, namespace: &str, id: &str) -> Result<(), Failure> {
-        let request = RevokeRequest {
-            namespace: namespace.to_owned(),
-            session_id: id.to_owned(),
-            reason: REVOKE_REASON.to_owned(),
-            ..Default::default()
-        };
-        request.admit(caller)?;
-        if ids::parse(id).is_err() {
+        let permit =
+            RevokeRequest { namespace: namespace.to_owned(), ..Default::default() }.permit(caller)?;
+        if !is_well_formed(id) {
             return Ok(());
         }
-        match self.handler.call_of(caller, Call::Revoke(request), None, Hop::First).await {
-            Reply::Error(error) => Err(error.into()),
-            _ => Ok(()),
-        }
+        let revoke = RevokeSession { reason: REVOKE_REASON.to_owned(), ..RevokeSession::default() };
+        let request = Request::new(id.to_owned(), Operation::Revoke(revoke));
+        self.handler.service.resume(&permit, request, Wait::Dispatch, None).await.map(drop)
     }
 
     /// Lets a client read the node's metrics.

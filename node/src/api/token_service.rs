@@ -3,20 +3,21 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use sojourn_proto::session::v1 as session_pb;
-use sojourn_proto::session::v1::pipeline_call::Call;
-use sojourn_proto::session::v1::pipeline_reply::Reply;
 use sojourn_proto::token::v1 as pb;
 use sojourn_proto::token::v1::token_service_server::TokenService;
 use tonic::{Request, Response, Status};
 
-use super::access::Governed;
-use super::handler::{Handler, Hop};
+use super::access::RequiresGrant;
+use super::convert;
+use super::handler::Handler;
 use super::status::{Failure, Reason};
 use super::timeout;
-use crate::access::Caller;
+use crate::coordinator::{
+    Operation, Outcome, ReadAnswer, ReadOptions, RotateSession, SessionChanges, WriteOptions, Written,
+};
 use crate::env::Rng;
-use crate::session::Key;
+use crate::service::{self, Permit, Wait};
+use crate::session::{Key, SecretHash};
 use crate::tokens::{Claims, Tokens};
 
 const LIFETIME_MS_DEFAULT: u64 = 300_000;
@@ -39,37 +40,23 @@ impl TokenCalls {
 
     async fn mint(
         &self,
-        caller: &Caller,
+        permit: &Permit<'_>,
         request: pb::MintRequest,
         timeout: Option<Duration>,
     ) -> Result<pb::MintResponse, Failure> {
         check(&request)?;
-        let options = session_pb::ReadOptions {
+        let options = ReadOptions {
             causal_token: request.causal_token.clone(),
             // Without a login there is nobody whom it could name.
             login_level_min: 1,
-            ..Default::default()
+            ..ReadOptions::default()
         };
-        let get = session_pb::GetRequest {
-            namespace: request.namespace.clone(),
-            session_id: request.session_id.clone(),
-            options: Some(options),
-        };
-        match self.handler.call_of(caller, Call::Get(get), timeout, Hop::First).await {
-            Reply::Get(read) => self.signed(
-                caller,
-                &request,
-                read.session.unwrap_or_default(),
-                String::new(),
-                read.causal_token,
-            ),
-            reply => Err(failed(reply)),
-        }
+        self.run_and_sign(permit, &request, Operation::Read(options), timeout).await
     }
 
     async fn refresh(
         &self,
-        caller: &Caller,
+        permit: &Permit<'_>,
         request: pb::RefreshRequest,
         timeout: Option<Duration>,
     ) -> Result<pb::MintResponse, Failure> {
@@ -84,49 +71,44 @@ impl TokenCalls {
             causal_token: request.causal_token,
         };
         check(&mint)?;
-        let options = session_pb::WriteOptions {
-            idempotency_key,
-            causal_token: mint.causal_token.clone(),
-            ..Default::default()
-        };
-        let rotate = session_pb::RotateRequest {
-            namespace: mint.namespace.clone(),
-            session_id: mint.session_id.clone(),
+        let causal_token = mint.causal_token.clone();
+        let rotate = RotateSession {
+            new_id: SecretHash::FIRST,
             grace_ms: Some(0),
+            changes: SessionChanges::default(),
             touch: true,
             return_session: true,
-            options: Some(options),
             end_if_replaced: true,
-            ..Default::default()
+            options: WriteOptions { idempotency_key, causal_token, ..WriteOptions::default() },
         };
-        match self.handler.call_of(caller, Call::Rotate(rotate), timeout, Hop::First).await {
-            Reply::Rotate(made) => self.signed(
-                caller,
-                &mint,
-                made.session.unwrap_or_default(),
-                made.session_id,
-                made.causal_token,
-            ),
-            reply => Err(failed(reply)),
-        }
+        self.run_and_sign(permit, &mint, Operation::Rotate(rotate), timeout).await
     }
 
-    fn signed(
+    /// Runs an operation that returns the session, and signs a token for its login.
+    async fn run_and_sign(
         &self,
-        caller: &Caller,
+        permit: &Permit<'_>,
         request: &pb::MintRequest,
-        session: session_pb::Session,
-        session_id: String,
-        causal_token: bytes::Bytes,
+        operation: Operation,
+        timeout: Option<Duration>,
     ) -> Result<pb::MintResponse, Failure> {
-        let auth = session.auth.filter(|auth| !auth.principal.is_empty()).ok_or_else(|| {
-            Failure::new(Reason::LoginNeeded, "nobody has logged in to the session").with("missing", "login")
-        })?;
+        let on_session = service::Request::new(request.session_id.clone(), operation);
+        let response = self.handler.service.resume(permit, on_session, Wait::Dispatch, timeout).await?;
+        let service::Response { outcome, key, session_id, .. } = response;
+        let (Outcome::Read(ReadAnswer { session, causal_token, .. })
+        | Outcome::Rotated(Written { session: Some(session), causal_token, .. })) = outcome
+        else {
+            return Err(Failure::new(Reason::Internal, "unexpected answer"));
+        };
+        let auth =
+            session.auth.map(convert::auth).filter(|auth| !auth.principal.is_empty()).ok_or_else(|| {
+                Failure::new(Reason::LoginNeeded, "nobody has logged in to the session")
+                    .with("missing", "login")
+            })?;
         let now_ms = self.handler.coordinator.env.clock.wall_ms();
         let lifetime_ms = if request.lifetime_ms == 0 { LIFETIME_MS_DEFAULT } else { request.lifetime_ms };
         let exp = now_ms.saturating_add(lifetime_ms).min(session.absolute_deadline_ms) / 1_000;
         let jti: u128 = self.handler.coordinator.env.rng.with(|rng| rng.random());
-        let key = <[u8; 16]>::try_from(&session.feed_key[..]).unwrap_or_default();
         let claims = Claims {
             iss: self.tokens.issuer.clone(),
             sub: auth.principal,
@@ -134,8 +116,8 @@ impl TokenCalls {
             exp,
             iat: now_ms / 1_000,
             jti: format!("{jti:032x}"),
-            client_id: caller.name().unwrap_or_default().to_owned(),
-            sid: format!("{:032x}", u128::from_be_bytes(key)),
+            client_id: permit.caller().name().unwrap_or_default().to_owned(),
+            sid: format!("{:032x}", u128::from_be_bytes(key.0)),
             namespace: request.namespace.clone(),
             acr: auth.level.to_string(),
             amr: auth.methods,
@@ -150,6 +132,7 @@ impl TokenCalls {
 
     pub(super) async fn introspect(
         &self,
+        permit: &Permit<'_>,
         request: pb::IntrospectRequest,
         timeout: Option<Duration>,
     ) -> Result<pb::IntrospectResponse, Failure> {
@@ -159,8 +142,11 @@ impl TokenCalls {
             return Ok(pb::IntrospectResponse::default());
         };
         let key = Key(u128::from_str_radix(&claims.sid, 16).unwrap_or_default().to_be_bytes());
-        let live =
-            coordinator.admitted(timeout, |deadline| coordinator.is_live_by_key(key, deadline)).await?;
+        let live = self
+            .handler
+            .service
+            .execute(permit, timeout, |deadline| coordinator.is_live_by_key(key, deadline))
+            .await?;
         let claims = serde_json::to_string(&claims).unwrap_or_default();
         Ok(if live { pb::IntrospectResponse { active: true, claims } } else { Default::default() })
     }
@@ -192,16 +178,9 @@ fn check(request: &pb::MintRequest) -> Result<(), Failure> {
     Ok(())
 }
 
-fn failed(reply: Reply) -> Failure {
-    match reply {
-        Reply::Error(error) => error.into(),
-        _ => Failure::new(Reason::Internal, "unexpected answer"),
-    }
-}
-
 /// Methods differ only in their types.
 macro_rules! unary {
-    ($($method:ident: $request:ident -> $response:ident by |$self:ident, $caller:ident, $message:ident, $timeout:ident| $call:expr;)*) => {
+    ($($method:ident: $request:ident -> $response:ident by |$self:ident, $permit:ident, $message:ident, $timeout:ident| $call:expr;)*) => {
         #[tonic::async_trait]
         impl TokenService for TokenCalls {
             $(async fn $method(
@@ -209,8 +188,8 @@ macro_rules! unary {
                 request: Request<pb::$request>,
             ) -> Result<Response<pb::$response>, Status> {
                 let (metadata, extensions, $message) = request.into_parts();
-                let ($self, $caller) = (self, self.handler.caller(&extensions));
-                $message.admit(&$caller).map_err(Failure::into_status)?;
+                let $self = self;
+                let $permit = $message.permit(&self.handler.caller(&extensions)).map_err(Failure::into_status)?;
                 let $timeout = timeout::timeout(&metadata)?;
                 $call.await.map(Response::new).map_err(Failure::into_status)
             })*
@@ -219,10 +198,10 @@ macro_rules! unary {
 }
 
 unary! {
-    mint: MintRequest -> MintResponse by |this, caller, message, timeout| Self::mint(this, &caller, message, timeout);
-    refresh: RefreshRequest -> MintResponse by |this, caller, message, timeout| Self::refresh(this, &caller, message, timeout);
-    introspect: IntrospectRequest -> IntrospectResponse by |this, caller, message, timeout| Self::introspect(this, message, timeout);
-    get_keys: GetKeysRequest -> GetKeysResponse by |this, _caller, _message, _timeout| async {
+    mint: MintRequest -> MintResponse by |this, permit, message, timeout| Self::mint(this, &permit, message, timeout);
+    refresh: RefreshRequest -> MintResponse by |this, permit, message, timeout| Self::refresh(this, &permit, message, timeout);
+    introspect: IntrospectRequest -> IntrospectResponse by |this, permit, message, timeout| Self::introspect(this, &permit, message, timeout);
+    get_keys: GetKeysRequest -> GetKeysResponse by |this, _permit, _message, _timeout| async {
         let answered_at_ms = this.handler.coordinator.env.clock.wall_ms();
         Ok::<_, Failure>(pb::GetKeysResponse { jwks: this.tokens.key_set(answered_at_ms), answered_at_ms })
     };

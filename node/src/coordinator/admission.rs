@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::SemaphorePermit;
 
-use super::{Coordinator, Deadline, Target};
+use super::{Attempt, Coordinator, Deadline, Progress, Target};
 use crate::status::{Failure, Reason};
 
 impl Coordinator {
@@ -18,19 +18,27 @@ impl Coordinator {
         timeout: Option<Duration>,
         call: impl FnOnce(Deadline) -> Outcome,
     ) -> Result<T, Failure> {
-        let (_permit, _) = self.permit()?;
+        let _slot = self.enter()?;
         self.in_time(timeout, call).await
     }
 
-    /// A place for one more call, and the wall clock in milliseconds.
-    pub(super) fn permit(&self) -> Result<(SemaphorePermit<'_>, u64), Failure> {
-        let permit = self.permits.try_acquire();
-        // Only now: a node that stops is made unready first, and then waits for all permits. So no write is taken
-        // after the last one has been saved.
-        let now_ms = self.ready_wall_ms()?;
-        permit.map(|permit| (permit, now_ms)).map_err(|_| {
+    /// Takes an in-flight slot, so that a node that stops waits for the request.
+    pub(crate) fn enter(&self) -> Result<SemaphorePermit<'_>, Failure> {
+        let slot = self.slots.try_acquire();
+        // A node that stops becomes unready and then waits for all slots. In this order, no write is accepted after the
+        // last one has been saved.
+        self.refuse_if_unready()?;
+        slot.map_err(|_| {
             let message = "too many calls are under way in this node (api.calls_max)";
             Failure::new(Reason::Overloaded, message)
+        })
+    }
+
+    /// The wall clock in milliseconds. Admission decides what a client is told about a clock that cannot be trusted.
+    pub(super) fn now_ms(&self, progress: &Progress) -> Attempt<u64> {
+        self.engine.trusted_wall_ms().or_else(|error| {
+            progress.require_admission()?;
+            Err(error.into())
         })
     }
 
@@ -74,6 +82,6 @@ impl Coordinator {
     pub async fn idle(&self) {
         let all = u32::try_from(self.config.calls_max).unwrap_or(u32::MAX);
         // It fails only if the semaphore is closed, which nobody does.
-        let _ = self.permits.acquire_many(all).await;
+        let _ = self.slots.acquire_many(all).await;
     }
 }

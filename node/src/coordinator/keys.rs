@@ -3,15 +3,17 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tokio::sync::SemaphorePermit;
 
-use super::principals::{Facts, Login, PolicyInForce};
-use super::{Coordinator, Deadline, ReadOptions, Terms, WriteOptions};
+use super::denial::Denier;
+use super::principals::{Listing, PolicyInForce};
+use super::progress::Loaded;
+use super::validity::Purpose;
+use super::{Attempt, Coordinator, Deadline, Denial, Progress, ReadOptions, Stop, Terms, Wait, WriteOptions};
 use crate::directory::{Policy, period};
 use crate::engine::{Changes, Create, Durability};
 use crate::replication::Consistency;
-use crate::session::{AuthBlock, IdVerdict, Key, Liveness, SecretHash, SessionLimits, SessionView};
-use crate::status::{Failure, REVOKE_REASON, Reason, WITH_NAMESPACE};
+use crate::session::{AuthBlock, Key, Liveness, SecretHash, SessionLimits, SessionView};
+use crate::status::Failure;
 
 /// Whether a key exists, by its record, its principal and its policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,57 +59,23 @@ impl KeyPolicy {
 impl Coordinator {
     /// `None` if the policy is not in memory.
     pub(crate) fn try_key_policy(&self, namespace: &str) -> Option<KeyPolicy> {
-        self.records.policy_now(namespace)?.ok().map(KeyPolicy)
+        self.records.policy(namespace, &Loaded::default()).ok().map(KeyPolicy)
     }
 
     pub(crate) async fn key_policy(&self, namespace: &str) -> Result<KeyPolicy, Failure> {
-        loop {
-            if let Some(policy) = self.try_key_policy(namespace) {
-                return Ok(policy);
-            }
-            self.records.policy(namespace).await?;
-            tokio::task::yield_now().await;
-        }
+        self.load(|progress| self.records.policy(namespace, &progress.loaded).map(KeyPolicy)).await
     }
 
-    /// A place among the requests in flight, so that a node that stops waits for this one.
-    pub(crate) fn enter(&self) -> Result<SemaphorePermit<'_>, Failure> {
-        Ok(self.permit()?.0)
-    }
-
-    /// Judges a key, and returns its principal. `None`: [`Self::judge_key`] must load a principal first.
+    /// A key's status and its principal, from memory. [`Self::judge_key`] does the waiting.
+    #[inline]
     pub(crate) fn try_judge_key<'r>(
         &self,
         key: Key,
         view: &mut SessionView<'r>,
         policy: &KeyPolicy,
         now_ms: u64,
-    ) -> Option<Result<(KeyStatus, &'r str), Failure>> {
-        let status = match view.liveness(now_ms) {
-            Liveness::Partial => KeyStatus::Partial,
-            Liveness::Expired => KeyStatus::Expired,
-            Liveness::Revoked => KeyStatus::Deleted,
-            // A gRPC client has rotated the ID, so this name no longer opens the session.
-            Liveness::Live
-                if matches!(
-                    view.judge_id(&SecretHash::FIRST, now_ms),
-                    IdVerdict::Replaced | IdVerdict::Unknown
-                ) =>
-            {
-                KeyStatus::LoggedOut
-            }
-            Liveness::Live => {
-                let auth = match view.take_login() {
-                    Ok(auth) => auth,
-                    Err(error) => return Some(Err(error.into())),
-                };
-                let facts = Facts::of_view(self.by_key(key), view, auth.as_ref());
-                let stands = self.stands_now(&facts, policy.settings(), now_ms)?;
-                let principal = auth.map_or("", |auth| auth.principal);
-                return Some(status_of(stands).map(|status| (status, principal)));
-            }
-        };
-        Some(Ok((status, "")))
+    ) -> Attempt<(KeyStatus, &'r str)> {
+        self.key_status(key, view, policy, now_ms, &Loaded::default())
     }
 
     pub(crate) async fn judge_key(
@@ -117,17 +85,60 @@ impl Coordinator {
         policy: &KeyPolicy,
         now_ms: u64,
     ) -> Result<KeyStatus, Failure> {
-        let mut view = SessionView::open(record, &self.decode_limits)?;
-        if let Some(judged) = self.try_judge_key(key, &mut view.clone(), policy, now_ms) {
-            return Ok(judged?.0);
-        }
-        let auth = view.take_login()?;
-        status_of(self.stands(&Facts::of_view(self.by_key(key), &view, auth.as_ref()), now_ms).await)
+        let attempt = |progress: &Progress| {
+            if progress.denial.is_some() {
+                return Ok(KeyStatus::LoggedOut);
+            }
+            let mut view = SessionView::open(record, &self.decode_limits)?;
+            Ok(self.key_status(key, &mut view, policy, now_ms, &progress.loaded)?.0)
+        };
+        self.load(attempt).await
+    }
+
+    /// What the session's validity means for a key.
+    #[inline]
+    fn key_status<'r>(
+        &self,
+        key: Key,
+        view: &mut SessionView<'r>,
+        policy: &KeyPolicy,
+        now_ms: u64,
+        loaded: &Loaded,
+    ) -> Attempt<(KeyStatus, &'r str)> {
+        // A key's name is its session's first ID.
+        let purpose = Purpose::Read(SecretHash::FIRST);
+        let status = match self.check_validity(view, key, purpose, policy.settings(), now_ms, loaded)? {
+            Ok(valid) => {
+                let status = KeyStatus::Live { policy_ends_ms: valid.policy_ends_ms };
+                return Ok((status, valid.principal().unwrap_or_default()));
+            }
+            Err(Denial::Partial) => KeyStatus::Partial,
+            Err(Denial::Expired | Denial::NamespaceEnded) => KeyStatus::Expired,
+            Err(Denial::Revoked(_)) => KeyStatus::Deleted,
+            // A gRPC client may have rotated the ID, so that this name no longer opens the session.
+            Err(Denial::ReplacedId { .. } | Denial::UnknownId | Denial::PrincipalEnded(_)) => {
+                KeyStatus::LoggedOut
+            }
+            Err(Denial::Evicted(eviction)) => return Err(Stop::Wait(Wait::Eviction(eviction))),
+        };
+        Ok((status, ""))
     }
 
     /// This replica's record of a key; empty if there is none. A partial record is completed if another replica can.
     pub(crate) async fn key_record(&self, key: Key, deadline: Deadline) -> Result<Bytes, Failure> {
-        Ok(self.whole(self.by_key(key), deadline).await?.map(|record| record.state).unwrap_or_default())
+        let target = self.by_key(key);
+        let attempt = |progress: &mut Progress| {
+            let denier = Denier { target, causal_token: &Bytes::new(), progress };
+            let state = progress.loaded.state(&self.engine, key).map_err(|stop| denier.unreadable(stop))?;
+            let state = state.unwrap_or_default();
+            let is_partial =
+                |view: SessionView<'_>| view.liveness(self.env.clock.wall_ms()) == Liveness::Partial;
+            if SessionView::open(&state, &self.decode_limits).is_ok_and(is_partial) {
+                progress.rest_of_record.or_wait(|| Wait::RestOfRecord(target))?;
+            }
+            Ok(state)
+        };
+        self.drive(Wait::Admission, deadline, attempt).await
     }
 
     /// Merges what other replicas have of a key: as many as the policy's read level demands, and all that can be reached if
@@ -159,13 +170,16 @@ impl Coordinator {
         auth: &mut AuthBlock,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let login = Login { namespace, target: self.by_key(key), device: "", deadline_ms };
-        self.begin_login(&login, auth, deadline).await
+        let listing = Listing::new(namespace, &auth.principal, key);
+        auth.epoch_seen = self.list_login(&listing, "", deadline_ms, deadline).await?;
+        Ok(())
     }
 
     /// Removes a key from the list of the principal that it had.
     pub(crate) async fn log_out_key(&self, namespace: &str, key: Key, auth: &AuthBlock, deadline: Deadline) {
-        self.forget(namespace, auth, &key, deadline).await;
+        if !auth.principal.is_empty() {
+            self.unlist(&Listing::new(namespace, &auth.principal, key), deadline).await;
+        }
     }
 
     /// Carries a key over into its principal's list of the current period, unless it was used in this period.
@@ -179,7 +193,7 @@ impl Coordinator {
         if principal.is_empty() || !period::is_to_list_again(view, self.engine.trusted_wall_ms()?) {
             return Ok(());
         }
-        self.list_again(view.namespace(), principal, &key, deadline).await
+        self.list_again(&Listing::new(view.namespace(), principal, key), deadline).await
     }
 
     /// Creates a permanent record without content in the global partition.
@@ -192,15 +206,5 @@ impl Coordinator {
         let create = Policy::default().create(namespace.into(), &SessionLimits::global());
         let create = Create { changes: Changes::default(), ..create };
         self.put(key, create, Terms::default(), deadline).await.map(drop)
-    }
-}
-
-fn status_of(stands: Result<Option<u64>, Failure>) -> Result<KeyStatus, Failure> {
-    match stands {
-        Ok(policy_ends_ms) => Ok(KeyStatus::Live { policy_ends_ms }),
-        Err(failure) if failure.fact(REVOKE_REASON) == Some(WITH_NAMESPACE) => Ok(KeyStatus::Expired),
-        Err(failure) if failure.reason() == Reason::SessionNotFound => Ok(KeyStatus::Expired),
-        Err(failure) if failure.reason() == Reason::SessionRevoked => Ok(KeyStatus::LoggedOut),
-        Err(failure) => Err(failure),
     }
 }

@@ -4,6 +4,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
+use super::RegionStaleness;
 use crate::session::{AuthBlock, AuthView, DecodeError, SecretHash, SessionView, Value};
 
 /// A live session with every conflict resolved.
@@ -23,8 +24,8 @@ pub struct LiveSession {
     pub expires_at_ms: u64,
     /// When its id was last rotated; 0: never.
     pub rotated_at_ms: u64,
-    /// What stands for its current id.
-    pub id: SecretHash,
+    /// The hash of its current ID; `None` in the response to a forwarded request.
+    pub id: Option<SecretHash>,
     /// The login that holds.
     pub auth: Option<AuthBlock>,
     /// Attributes that have a value, names ascending.
@@ -65,7 +66,7 @@ impl LiveSession {
             last_seen_ms: view.last_seen_ms(),
             expires_at_ms: view.expires_at_ms(),
             rotated_at_ms: rotated_at_ms(&view),
-            id: view.ids().current_secret(),
+            id: Some(view.ids().current_secret()),
             auth: auth.map(AuthBlock::from),
             attributes: Vec::new(),
             counters: Vec::new(),
@@ -86,7 +87,7 @@ impl LiveSession {
 }
 
 /// A session that is live by its record, which is still to be read.
-pub(crate) struct LiveRecord<'r> {
+pub struct LiveRecord<'r> {
     /// Without the login.
     pub(crate) view: SessionView<'r>,
     /// The login that holds.
@@ -99,22 +100,20 @@ pub(crate) struct LiveRecord<'r> {
     pub(crate) now_ms: u64,
     /// As [`ReadOptions::attributes`](super::ReadOptions::attributes).
     pub(crate) attributes: &'r [String],
+    /// As [`ReadAnswer::staleness`](super::ReadAnswer::staleness).
+    pub(crate) staleness: Vec<RegionStaleness>,
 }
 
 impl<'r> LiveRecord<'r> {
+    /// A record without a validity check.
+    #[cfg(test)]
     pub(crate) fn read(
         mut view: SessionView<'r>,
         id_replaced: bool,
         now_ms: u64,
     ) -> Result<Self, DecodeError> {
         let (auth, expires_at_ms) = (view.take_login()?, view.expires_at_ms());
-        Ok(Self { view, auth, expires_at_ms, id_replaced, now_ms, attributes: &[] })
-    }
-
-    /// A policy may let the session end earlier than its own time-outs do.
-    pub(super) fn until(mut self, ends_ms: Option<u64>) -> Self {
-        self.expires_at_ms = ends_ms.map_or(self.expires_at_ms, |ends_ms| self.expires_at_ms.min(ends_ms));
-        self
+        Ok(Self { view, auth, expires_at_ms, id_replaced, now_ms, attributes: &[], staleness: Vec::new() })
     }
 
     /// Only these attributes are asked for, or without any name the whole content.

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use super::{CausalToken, Coordinator, Deadline, Target};
+use crate::engine::{EngineError, StepError};
 use crate::replication::{Doubt, Unknown, doubt};
-use crate::session::SessionView;
+use crate::session::{Liveness, SessionView};
 use crate::status::{Failure, UNASKED_REGIONS};
 
 impl Coordinator {
@@ -44,7 +45,7 @@ impl Coordinator {
         let now_ms = self.engine.trusted_wall_ms().ok()?;
         let Some(record) = self.engine.read(target.key).await.ok()? else { return Some(Doubt::default()) };
         let view = SessionView::open(&record.state, &self.decode_limits).ok()?;
-        let policy = self.records.policy(view.namespace()).await.ok()?;
+        let policy = self.load_policy(view.namespace()).await.ok()?;
         let tightened_ms = |last_seen_ms| policy.tightened_ms(view.created().wall_ms(), last_seen_ms);
         doubt(Some(&view), &target.shown, now_ms, tightened_ms)
     }
@@ -53,8 +54,16 @@ impl Coordinator {
     /// incomplete, and the call tells that.
     pub(super) async fn complete(&self, target: Target, deadline: Deadline) {
         let wait = deadline.left_to_wait(&*self.env.clock);
-        let is_partial = || async { self.is_held_in_part(&self.engine.read(target.key).await) };
-        self.lookups.complete((target.key, target.shown), wait, is_partial).await;
+        self.lookups.complete((target.key, target.shown), wait, || self.is_partial(target)).await;
+    }
+
+    async fn is_partial(&self, target: Target) -> bool {
+        match self.engine.read(target.key).await {
+            Ok(Some(record)) => SessionView::open(&record.state, &self.decode_limits)
+                .is_ok_and(|view| view.liveness(self.env.clock.wall_ms()) == Liveness::Partial),
+            Ok(None) => false,
+            Err(error) => matches!(error, EngineError::Refused(StepError::Partial)),
+        }
     }
 
     /// Whether the session was held here once and is over by all that the caller has seen of it: the

@@ -1,26 +1,32 @@
 //! Carries out one call at this node, whichever protocol it came by.
 //!
-//! A front end turns a request into the types here, and finds the node that holds the session. The coordinator
-//! judges whether the session may be used, changes it in the engine, and waits for as many other replicas as the
-//! call's level asks for. It reaches them through [`Replicas`] alone, so the simulator runs it as shipped.
+//! The request service finds the node that stores the session. There the coordinator checks that the session may be
+//! used, changes it in the engine, and waits for as many other replicas as the consistency level requires. Each
+//! operation is written once, as a synchronous [`Attempt`]; one driver waits for whatever an attempt asks for. Other
+//! replicas are reached only through [`Replicas`], so the simulator runs all of this as shipped.
 
 mod admission;
+mod attempt;
 mod causal_token;
 mod change;
-mod change_now;
 mod checks;
+mod commit;
 mod confirm;
+mod create;
 mod deadline;
+mod denial;
+mod driver;
 mod failures;
 mod keys;
 mod live_session;
 mod login_demand;
 mod lookup;
+mod operation;
 mod options;
 mod policies;
 mod principals;
+mod progress;
 mod read;
-mod read_ahead;
 mod receipt;
 mod replaced_ids;
 mod replicas;
@@ -28,6 +34,8 @@ mod revoke;
 mod rotate;
 mod router;
 mod staleness;
+mod token_wait;
+mod validity;
 mod write;
 
 use std::sync::Arc;
@@ -35,25 +43,28 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+pub use attempt::{Attempt, Stop, Wait};
 pub use causal_token::CausalToken;
-pub use change::{CreateSession, SessionChanges, TouchSession, UpdateSession};
+pub use change::{SessionChanges, TouchSession, UpdateSession};
 pub use checks::{check_namespace, check_principal, check_reason};
+pub(crate) use commit::Terms;
+pub use create::CreateSession;
 pub use deadline::Deadline;
 pub(crate) use keys::{KeyPolicy, KeyStatus};
-pub(crate) use live_session::LiveRecord;
-pub use live_session::LiveSession;
+pub use live_session::{LiveRecord, LiveSession};
+pub use operation::{Call, Operation, Outcome};
 pub use options::{ReadOptions, WriteOptions, consistency, durability};
 pub use policies::PolicyPage;
-pub(crate) use principals::Facts;
 pub use principals::{ListedSession, PrincipalName};
+pub use progress::Progress;
 pub use read::ReadAnswer;
-pub use receipt::{Receipt, ReceiptWait};
+pub use receipt::{Receipt, ReceiptQuery, ReceiptWait};
 pub use replicas::Replicas;
 pub use revoke::{RevokeSession, Revoked};
 pub use rotate::RotateSession;
 pub use router::{Place, Router};
 pub use staleness::RegionStaleness;
-pub(crate) use write::Terms;
+pub use validity::Denial;
 pub use write::Written;
 
 use self::principals::Records;
@@ -107,7 +118,7 @@ pub struct Coordinator {
     pub(crate) decode_limits: DecodeLimits,
     pub(crate) counters: Arc<Counters>,
     pub(crate) readiness: Arc<Readiness>,
-    permits: Semaphore,
+    slots: Semaphore,
     pub(crate) partition_count: u32,
     records: Records,
     closing: CancellationToken,
@@ -141,7 +152,7 @@ impl Coordinator {
             lookups: parts.lookups,
             router: Router::new(parts.membership, parts.replica, parts.region),
             env: parts.env,
-            permits: Semaphore::new(parts.config.calls_max),
+            slots: Semaphore::new(parts.config.calls_max),
             config: parts.config,
             limits: parts.limits,
             decode_limits: DecodeLimits::default(),

@@ -47,22 +47,10 @@ impl Coordinator {
         namespace: &str,
         options: WriteOptions,
     ) -> Result<WriteOptions, Failure> {
-        if options.consistency.is_some() && options.durability.is_some() {
+        if !options.needs_policy() {
             return Ok(options);
         }
-        Ok(options.with_levels_of(&*self.records.policy(namespace).await?))
-    }
-
-    /// A read's level: the policy's if the caller names none.
-    pub(super) async fn read_level(
-        &self,
-        namespace: &str,
-        options: &ReadOptions,
-    ) -> Result<Consistency, Failure> {
-        match options.consistency {
-            Some(level) => Ok(level),
-            None => Ok(options.level(&*self.records.policy(namespace).await?)),
-        }
+        Ok(options.with_levels_of(&*self.load_policy(namespace).await?))
     }
 }
 
@@ -73,6 +61,11 @@ impl ReadOptions {
 }
 
 impl WriteOptions {
+    /// Whether the client leaves a level to the policy.
+    pub(super) fn needs_policy(&self) -> bool {
+        self.consistency.is_none() || self.durability.is_none()
+    }
+
     pub(super) fn with_levels_of(mut self, policy: &Policy) -> Self {
         self.consistency = self.consistency.or_else(|| policy.write_consistency.and_then(consistency));
         self.durability = self.durability.or_else(|| policy.durability.and_then(durability));

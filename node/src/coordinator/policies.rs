@@ -31,7 +31,11 @@ impl Coordinator {
     /// The name is not allowed, or the policy cannot be read now.
     pub async fn policy(&self, namespace: &str) -> Result<Arc<Policy>, Failure> {
         check_namespace(namespace)?;
-        self.records.policy(namespace).await
+        self.load_policy(namespace).await
+    }
+
+    pub(super) async fn load_policy(&self, namespace: &str) -> Result<Arc<Policy>, Failure> {
+        self.load(|progress| Ok(self.records.policy(namespace, &progress.loaded)?.policy.clone())).await
     }
 
     /// Sets a namespace's policy, and gives it as it is then.
@@ -53,7 +57,7 @@ impl Coordinator {
         let create = policy.create(namespace.into(), &SessionLimits::global());
         let terms = Terms { options, ..Terms::default() };
         self.put(self.records.policy_key(namespace), create, terms, deadline).await?;
-        self.records.policy(namespace).await
+        self.load_policy(namespace).await
     }
 
     /// Ends all sessions of a namespace for ever, and returns once a new one goes on.
@@ -73,7 +77,7 @@ impl Coordinator {
         let now_ms = self.engine.trusted_wall_ms()?;
         let before_ms = now_ms.saturating_add(self.engine.config().clock_offset_max_ms);
         // A write with an earlier time may come later, from a node whose clock is behind.
-        let before_ms = before_ms.max(self.records.policy(namespace).await?.ended_before_ms);
+        let before_ms = before_ms.max(self.load_policy(namespace).await?.ended_before_ms);
         let create = Create {
             changes: Policy::end_sessions(before_ms),
             ..Policy::default().create(namespace.into(), &SessionLimits::global())
@@ -106,7 +110,7 @@ impl Coordinator {
                 if self.records.policy_key(&namespace) != key {
                     continue;
                 }
-                let policy = self.records.policy(&namespace).await?;
+                let policy = self.load_policy(&namespace).await?;
                 // It may have none, and its sessions have been ended.
                 if policy.version == 0 {
                     continue;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::{CausalToken, Coordinator, Deadline, Target};
+use super::{Attempt, CausalToken, Coordinator, Deadline, Progress, Target, Wait};
 use crate::replication::Coverage;
 use crate::session::epoch::covers;
 use crate::session::{Liveness, Partition, SessionView, VersionVector};
@@ -28,8 +28,17 @@ pub struct Receipt {
     pub token: Bytes,
 }
 
+/// A request for the receipt of a session's revocation.
+#[derive(Clone)]
+pub struct ReceiptQuery {
+    /// The [`Receipt::token`] of the revocation.
+    pub token: Bytes,
+    /// The regions to wait for.
+    pub wait: ReceiptWait,
+}
+
 /// The regions that an answer waits for.
-pub(super) struct Awaited(BTreeSet<String>);
+pub struct Awaited(BTreeSet<String>);
 
 impl Awaited {
     fn is_reached(&self, coverage: &Coverage) -> bool {
@@ -43,39 +52,43 @@ impl Coordinator {
     ///
     /// # Errors
     /// A region that is named does not hold the partition.
-    pub(super) fn awaited(
-        &self,
-        ReceiptWait { all, regions }: ReceiptWait,
-        partition: Partition,
-    ) -> Result<Awaited, Failure> {
-        let known: BTreeSet<String> =
-            self.replicas.coverage(partition, &VersionVector::new()).into_keys().collect();
-        if all && !regions.is_empty() {
+    pub(super) fn awaited(&self, wait: ReceiptWait, partition: Partition) -> Result<Awaited, Failure> {
+        let known = self.regions_of(partition);
+        if wait.all && !wait.regions.is_empty() {
             return Err(Failure::field("wait.regions", "empty if wait.all is set"));
         }
-        let named: BTreeSet<String> = regions.into_iter().collect();
-        if !named.is_subset(&known) {
+        if !wait.regions.iter().all(|region| known.contains(region)) {
             let names = known.into_iter().collect::<Vec<_>>().join(", ");
             return Err(Failure::field("wait.regions", &format!("some of {names}")));
         }
-        Ok(Awaited(if all { known } else { named }))
+        Ok(self.awaited_unchecked(&wait, partition))
     }
 
-    /// Answers for a revocation of a session that this node holds.
-    ///
-    /// # Errors
-    /// The token is not of a revocation of this session, or a region that is named does not hold the session.
-    pub async fn receipt(
+    /// The regions of a wait that [`Self::awaited`] has accepted. One that has left since then counts as reached.
+    pub(super) fn awaited_unchecked(&self, wait: &ReceiptWait, partition: Partition) -> Awaited {
+        Awaited(if wait.all { self.regions_of(partition) } else { wait.regions.iter().cloned().collect() })
+    }
+
+    fn regions_of(&self, partition: Partition) -> BTreeSet<String> {
+        self.replicas.coverage(partition, &VersionVector::new()).into_keys().collect()
+    }
+
+    pub(super) fn receipt(
         &self,
-        token: &[u8],
-        wait: ReceiptWait,
         target: Target,
-        deadline: Deadline,
-    ) -> Result<Receipt, Failure> {
-        let vector = revocation(token, target.partition)?;
-        let awaited = self.awaited(wait, target.partition)?;
-        let mut receipt = self.receipt_of(target.partition, &vector, &awaited, deadline).await;
-        if self.is_lost(target, &vector).await? {
+        query: &ReceiptQuery,
+        progress: &Progress,
+    ) -> Attempt<Receipt> {
+        progress.require_admission()?;
+        let partition = target.partition;
+        let vector = revocation(&query.token, partition)?;
+        if !progress.receipt.is_finished() {
+            self.awaited(query.wait.clone(), partition)?;
+        }
+        let wait =
+            || Wait::Receipt(partition, vector.clone(), self.awaited_unchecked(&query.wait, partition));
+        let mut receipt = progress.receipt.or_wait(wait)?.clone();
+        if self.is_lost(target, &vector, progress)? {
             for region in receipt.regions.values_mut() {
                 (region.complete, region.holding) = (false, 0);
             }
@@ -114,12 +127,12 @@ impl Coordinator {
     }
 
     /// This replica has passed over the entry, because no node held it any more.
-    async fn is_lost(&self, target: Target, vector: &VersionVector) -> Result<bool, Failure> {
+    fn is_lost(&self, target: Target, vector: &VersionVector, progress: &Progress) -> Attempt<bool> {
         if !covers(&self.engine.vector(target.partition), vector) {
             return Ok(false);
         }
-        let Some(record) = self.engine.read(target.key).await? else { return Ok(false) };
-        let view = SessionView::open(&record.state, &self.decode_limits)?;
+        let Some(state) = progress.loaded.state(&self.engine, target.key)? else { return Ok(false) };
+        let view = SessionView::open(&state, &self.decode_limits)?;
         Ok(view.liveness(self.engine.trusted_wall_ms()?) == Liveness::Live)
     }
 }

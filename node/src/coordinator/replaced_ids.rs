@@ -1,8 +1,9 @@
 //! Uses of session ids that a rotation has replaced.
 
-use super::{Coordinator, Deadline, RevokeSession, Target};
+use super::validity::{Purpose, check_id};
+use super::{Call, Coordinator, Deadline, Denial, Operation, RevokeSession, Target, Wait};
 use crate::engine::{Command, ExecuteOptions};
-use crate::session::{IdVerdict, Register, Rotation, SessionView};
+use crate::session::{Register, Rotation, SessionView};
 use crate::status::Failure;
 
 impl Coordinator {
@@ -13,14 +14,11 @@ impl Coordinator {
         target: Target,
         now_ms: u64,
     ) -> Result<(), Failure> {
-        match ids.judge(&target.shown, now_ms) {
-            IdVerdict::Current | IdVerdict::Alias => Ok(()),
-            IdVerdict::Unknown => Err(Failure::not_found()),
-            IdVerdict::Replaced => {
-                self.note_replay(target).await;
-                Err(rotated(ids, now_ms))
-            }
+        let Err(denial) = check_id(ids, Purpose::Write(target.shown), now_ms) else { return Ok(()) };
+        if matches!(denial, Denial::ReplacedId { .. }) {
+            self.note_replay(target).await;
         }
+        Err(denial.failure(now_ms))
     }
 
     /// Counts the use of an id that was replaced, and marks the session unless this node has just done so.
@@ -45,7 +43,7 @@ impl Coordinator {
     /// The write failed: the session may go on.
     pub async fn end_by_replaced_id(
         &self,
-        namespace: String,
+        namespace: &str,
         target: Target,
         deadline: Deadline,
     ) -> Result<(), Failure> {
@@ -55,9 +53,9 @@ impl Coordinator {
             return Ok(());
         }
         let target = Target { shown: view.ids().current_secret(), ..target };
-        let revoke =
-            RevokeSession { namespace, reason: "replaced_id".to_owned(), ..RevokeSession::default() };
-        self.revoke(revoke, target, deadline).await.map(drop)
+        let revoke = RevokeSession { reason: "replaced_id".to_owned(), ..RevokeSession::default() };
+        let call = Call { namespace, target, operation: &Operation::Revoke(revoke) };
+        self.resume(call, Wait::Admission, deadline).await.map(drop)
     }
 
     async fn is_mark_due(&self, target: Target) -> bool {
@@ -66,10 +64,4 @@ impl Coordinator {
         SessionView::open(&record.state, &self.decode_limits)
             .is_ok_and(|view| view.replays().is_due(self.router.own(), now_ms))
     }
-}
-
-/// The session has another id than the one shown, as a call at `now_ms` is told.
-pub(super) fn rotated(ids: &Register<Rotation>, now_ms: u64) -> Failure {
-    let rotated_at_ms = ids.current().map_or(0, |rotation| rotation.stamp().wall_ms());
-    Failure::rotated(rotated_at_ms).with("answered_at_ms", now_ms)
 }

@@ -1,19 +1,22 @@
-//! Ending one session for ever.
+//! Ends one session permanently.
+
+use std::borrow::Cow;
 
 use bytes::Bytes;
 
+use super::attempt::catch;
 use super::checks::check_reason;
-use super::write::token;
-use super::{Coordinator, Deadline, Receipt, ReceiptWait, Target, Terms, WriteOptions};
+use super::write::{Before, Plan, planned};
+use super::{
+    Attempt, Call, CausalToken, Coordinator, Progress, Receipt, ReceiptWait, Terms, Wait, WriteOptions,
+};
 use crate::engine::Command;
 use crate::session::SessionView;
-use crate::status::{Failure, Reason};
+use crate::status::Reason;
 
 /// A session is to end for ever.
 #[derive(Clone, Default)]
 pub struct RevokeSession {
-    /// The session's namespace.
-    pub namespace: String,
     /// Why, for those who look later.
     pub reason: String,
     /// Regions that must have applied it before the answer.
@@ -36,37 +39,54 @@ pub struct Revoked {
 }
 
 impl Coordinator {
-    /// Ends a session for ever, here at once and everywhere as it spreads.
-    ///
-    /// # Errors
-    /// Nobody knows such a session, or the write failed.
-    pub async fn revoke(
+    pub(super) fn revoke<'a>(
         &self,
-        request: RevokeSession,
-        target: Target,
-        deadline: Deadline,
-    ) -> Result<Revoked, Failure> {
-        let RevokeSession { namespace, reason, wait, options } = request;
-        check_reason(&reason)?;
-        let awaited = self.awaited(wait, target.partition)?;
-        let options = self.write_options(&namespace, options).await?;
-        let auth = match self.standing(&namespace, target, &options.causal_token, deadline).await {
-            Ok(standing) => standing.auth,
-            Err(failure) if failure.reason() == Reason::SessionRotated => return Err(failure),
-            // One that its principal has ended already is ended all the same.
-            Err(_) => None,
-        };
-        let command = Command::Revoke { reason: reason.into() };
-        let terms = Terms { options, receipt: true, ..Terms::default() };
-        let committed = self.write(target, command, terms, deadline).await?;
-        if let Some(auth) = auth {
-            self.forget(&namespace, &auth, &target.key, deadline).await;
-        }
-        let receipt = self.receipt_of(target.partition, &committed.applied(), &awaited, deadline).await;
+        call: Call<'a>,
+        request: &'a RevokeSession,
+        plan: &mut Option<Plan<'a>>,
+        progress: &mut Progress,
+    ) -> Attempt<Revoked> {
+        progress.require_admission()?;
+        let partition = call.target.partition;
+        let plan = planned(plan, || self.plan_revoke(call, request, progress))?;
+        let (committed, progress) = self.apply(call.namespace, plan, progress)?;
+        let awaited = || self.awaited_unchecked(&request.wait, partition);
+        let receipt =
+            progress.receipt.or_wait(|| Wait::Receipt(partition, committed.applied(), awaited()))?;
         let view = SessionView::open(&committed.state, &self.decode_limits)?;
         let (revoked_at_ms, reason) = view.revocation().map_or_else(Default::default, |revocation| {
             (revocation.stamp.wall_ms(), revocation.reason.to_string())
         });
-        Ok(Revoked { revoked_at_ms, reason, causal_token: token(target, &committed), receipt })
+        let causal_token = CausalToken::encode(partition, &committed.vector);
+        Ok(Revoked { revoked_at_ms, reason, causal_token, receipt: receipt.clone() })
+    }
+
+    fn plan_revoke<'a>(
+        &self,
+        call: Call<'_>,
+        request: &RevokeSession,
+        progress: &Progress,
+    ) -> Attempt<Plan<'a>> {
+        let target = call.target;
+        check_reason(&request.reason)?;
+        self.awaited(request.wait.clone(), target.partition)?;
+        let mut options = request.options.clone();
+        let checked = match catch(self.records.policy(call.namespace, &progress.loaded))? {
+            Ok(in_force) => {
+                options = options.with_levels_of(&in_force.policy);
+                catch(self.check_writable(target, &options.causal_token, &in_force.policy, progress))?
+            }
+            Err(failure) if options.needs_policy() => return Err(failure.into()),
+            Err(failure) => Err(failure),
+        };
+        let before = match checked {
+            Ok(before) => before,
+            Err(failure) if failure.reason() == Reason::SessionRotated => return Err(failure.into()),
+            // A session that its principal has ended, or whose validity is unknown, is revoked anyway.
+            Err(_) => Before::default(),
+        };
+        let command = Cow::Owned(Command::Revoke { reason: request.reason.as_str().into() });
+        let terms = Terms { options, receipt: true, ..Terms::default() };
+        Ok(Plan { target, command, terms, device: "", before })
     }
 }

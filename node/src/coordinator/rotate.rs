@@ -1,7 +1,10 @@
-//! Another id for a live session.
+//! Replaces the ID of a valid session.
 
-use super::change::Change;
-use super::{Coordinator, Deadline, SessionChanges, Target, WriteOptions, Written};
+use std::borrow::Cow;
+
+use super::attempt::catch;
+use super::write::{Plan, planned};
+use super::{Attempt, Call, Coordinator, Progress, SessionChanges, Target, Wait, WriteOptions, Written};
 use crate::engine::{Command, Reply, Rotate, Update};
 use crate::session::rotation::GRACE_MS_MAX;
 use crate::session::{SecretHash, SessionView};
@@ -13,8 +16,6 @@ const GRACE_MS_DEFAULT: u64 = 30_000;
 /// A live session is to get another id.
 #[derive(Clone)]
 pub struct RotateSession {
-    /// The namespace.
-    pub namespace: String,
     /// What stands for the new id.
     pub new_id: SecretHash,
     /// For how long the id that is shown is accepted, in milliseconds; none: 30 s, or with a login not at all.
@@ -25,48 +26,56 @@ pub struct RotateSession {
     pub touch: bool,
     /// The answer is to have the session.
     pub return_session: bool,
+    /// Revoke the session if the presented ID was already replaced: someone else has a copy of it.
+    pub end_if_replaced: bool,
     /// How the write is to be made.
     pub options: WriteOptions,
 }
 
 impl Coordinator {
-    /// Gives a live session another id.
-    ///
-    /// # Errors
-    /// No live session has the id that is shown, or the write failed.
-    pub async fn rotate(
+    pub(super) fn rotate<'a>(
         &self,
-        request: RotateSession,
-        target: Target,
-        deadline: Deadline,
-    ) -> Result<Written, Failure> {
-        let RotateSession { namespace, new_id, grace_ms, changes, touch, return_session, options } = request;
-        let options = self.write_options(&namespace, options).await?;
-        let grace_ms = checked_grace_ms(grace_ms, changes.changes.set_auth.is_some())?;
-        let new = Target { shown: new_id, ..target };
-        // An earlier attempt may have done it, perhaps at another node: then the old id must not count as used too late.
-        self.wait_for_token(&options.causal_token, target, deadline).await?;
-        self.look_elsewhere(target, &options.causal_token, deadline).await?;
-        let target = if self.has_id(new).await? { new } else { target };
-        let change = Change { namespace: &namespace, target, changes, options };
-        let command = |changes| {
-            let update = Update { changes, touch, ..Update::default() };
-            Command::Rotate(Rotate { secret: new_id, grace_ms, update })
-        };
-        let committed = self.change(change, command, deadline).await?;
-        if committed.reply != (Reply::Rotated { secret: new_id }) {
+        call: Call<'a>,
+        request: &'a RotateSession,
+        plan: &mut Option<Plan<'a>>,
+        progress: &mut Progress,
+    ) -> Attempt<Written> {
+        progress.require_admission()?;
+        let rotated = Call { target: Target { shown: request.new_id, ..call.target }, ..call };
+        let plan = planned(plan, || self.plan_rotate(call, rotated, request, progress))?;
+        let (committed, progress) = self.apply(call.namespace, plan, progress)?;
+        if committed.reply != (Reply::Rotated { secret: request.new_id }) {
             let message = "options.idempotency_key was used for another change of this session";
-            return Err(
-                Failure::new(Reason::IdempotencyKeyReused, message).with("field", "options.idempotency_key")
-            );
+            let failure = Failure::new(Reason::IdempotencyKeyReused, message);
+            return Err(failure.with("field", "options.idempotency_key").into());
         }
-        self.written(committed, new, return_session).await
+        self.written(rotated, committed, request.return_session, progress)
     }
 
-    /// Whether the session has this id already.
-    async fn has_id(&self, target: Target) -> Result<bool, Failure> {
-        let Ok(Some(record)) = self.engine.read(target.key).await else { return Ok(false) };
-        Ok(SessionView::open(&record.state, &self.decode_limits)?.ids().current_secret() == target.shown)
+    fn plan_rotate<'a>(
+        &self,
+        call: Call<'_>,
+        rotated: Call<'_>,
+        request: &'a RotateSession,
+        progress: &Progress,
+    ) -> Attempt<Plan<'a>> {
+        let RotateSession { changes: SessionChanges { changes, device }, options, .. } = request;
+        let grace_ms = checked_grace_ms(request.grace_ms, changes.set_auth.is_some())?;
+        // The client may be retrying a rotation that another node has applied. Then the old ID is not a replay.
+        Self::require_token(&options.causal_token, call.target, progress)?;
+        progress.lookup.or_wait(|| Wait::Lookup(call.target, options.causal_token.clone()))?;
+        let call = if self.has_id(rotated.target, progress)? { rotated } else { call };
+        let update = Update { changes: changes.clone(), touch: request.touch, ..Update::default() };
+        let command = Command::Rotate(Rotate { secret: request.new_id, grace_ms, update });
+        self.plan_change(call, Cow::Owned(command), device, options, progress)
+    }
+
+    /// Whether the session has this ID already.
+    fn has_id(&self, target: Target, progress: &Progress) -> Attempt<bool> {
+        let Ok(Some(state)) = catch(progress.loaded.state(&self.engine, target.key))? else {
+            return Ok(false);
+        };
+        Ok(SessionView::open(&state, &self.decode_limits)?.ids().current_secret() == target.shown)
     }
 }
 

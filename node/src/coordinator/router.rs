@@ -28,10 +28,10 @@ pub struct Router {
 
 /// By partition, whether this node serves it.
 #[derive(Clone)]
-pub(super) struct Served(Arc<[bool]>);
+struct Served(Arc<[bool]>);
 
 impl Served {
-    pub(super) fn contains(&self, partition: Partition) -> bool {
+    fn contains(&self, partition: Partition) -> bool {
         self.0.get(usize::from(partition.0)) == Some(&true)
     }
 }
@@ -72,14 +72,6 @@ impl Router {
         Place::There(local.iter().chain(remote).copied().collect())
     }
 
-    /// The replicas of this node's region that all of its nodes prefer to this one.
-    #[must_use]
-    pub fn before_own(&self, partition: Partition) -> Vec<ReplicaId> {
-        let membership = self.membership.borrow();
-        let local = membership.layout.read_replicas(partition).and_then(|regions| regions.get(&self.region));
-        local.into_iter().flatten().copied().take_while(|replica| *replica != self.own).collect()
-    }
-
     /// Whether this node serves a partition.
     #[must_use]
     pub fn is_here(&self, partition: Partition) -> bool {
@@ -87,7 +79,7 @@ impl Router {
     }
 
     /// What this node serves by the layout of the moment.
-    pub(super) fn served(&self) -> Served {
+    fn served(&self) -> Served {
         let membership = self.membership.borrow();
         if let Some((of, served)) = &*self.served.read()
             && Arc::ptr_eq(of, &membership)

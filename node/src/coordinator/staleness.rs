@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Coordinator, LiveSession, ReadOptions, Target};
+use super::{Coordinator, ReadOptions, Target};
 use crate::status::{Failure, Reason};
 
 /// By region, as of when its writes are known here; none: not known.
@@ -34,13 +34,13 @@ impl ReadOptions {
 }
 
 impl Coordinator {
-    /// To be taken before the session and its principal are read; none if nobody asks.
-    pub(super) fn freshness(&self, options: &ReadOptions, target: Target) -> Option<Freshness> {
-        options.asks_staleness().then(|| Freshness {
+    /// To be taken before the session and its principal are read.
+    pub(super) fn freshness(&self, options: &ReadOptions, target: Target) -> Freshness {
+        Freshness {
             session: self.replicas.fresh_as_of(target.partition),
             principals: self.replicas.fresh_as_of(self.global()),
             bound_ms: options.revocations_staleness_ms_max,
-        })
+        }
     }
 
     /// How old they are by now.
@@ -49,10 +49,10 @@ impl Coordinator {
     /// Older than the caller allows.
     pub(super) fn staleness(
         &self,
-        freshness: Freshness,
-        session: &LiveSession,
+        freshness: &Freshness,
+        has_principal: bool,
     ) -> Result<Vec<RegionStaleness>, Failure> {
-        let figures = freshness.figures(session.principal().is_some(), self.env.clock.monotonic());
+        let figures = freshness.figures(has_principal, self.env.clock.monotonic());
         match freshness.bound_ms {
             Some(bound_ms) if !is_within(&figures, bound_ms) => Err(too_stale(&figures, bound_ms)),
             _ => Ok(figures),

@@ -1,206 +1,202 @@
-//! Writes: one atomic change at this replica, then as many confirmations as were asked for.
+//! The steps that all writes of a session share: check it, list its login, commit, and build the response.
 
-use std::sync::Arc;
+use std::borrow::Cow;
 
 use bytes::Bytes;
-use tracing::Instrument;
 
-use super::checks::check_idempotency_key;
-use super::read::revoked;
-use super::replaced_ids::rotated;
-use super::{CausalToken, Coordinator, Deadline, LiveSession, Target, WriteOptions};
-use crate::engine::{Command, Committed, EngineError, ExecuteOptions, StepError};
-use crate::replication::Consistency;
-use crate::session::{DecodeLimits, SessionLimits, SessionView};
+use super::attempt::catch;
+use super::denial::Denier;
+use super::principals::{Listing, Login};
+use super::validity::Purpose;
+use super::{
+    Attempt, Call, CausalToken, Coordinator, Denial, LiveSession, Progress, Stop, Target, Terms, Wait,
+};
+use crate::directory::{Policy, period};
+use crate::engine::{Changes, Command, Committed};
+use crate::session::SessionView;
 use crate::status::{Failure, Reason};
-use crate::telemetry::traces;
 
-/// How a write is to be made and kept.
-#[derive(Clone, Default)]
-pub(crate) struct Terms {
-    /// What the caller says, or the policy.
-    pub(crate) options: WriteOptions,
-    /// What the session may hold; none: by the node's configuration.
-    pub(crate) limits: Option<Arc<SessionLimits>>,
-    /// A receipt is given: other replicas are asked to confirm the write.
-    pub(crate) receipt: bool,
-    /// See [`ExecuteOptions::is_new_key`].
-    pub(crate) is_new_key: bool,
-}
-
-impl Terms {
-    /// How the engine is to carry the write out.
-    pub(super) fn execute_options(&self, target: Target) -> ExecuteOptions {
-        let WriteOptions { consistency, durability, idempotency_key, .. } = &self.options;
-        ExecuteOptions {
-            durability: durability.unwrap_or_default(),
-            idempotency_key: Some(idempotency_key.clone()).filter(|key| !key.is_empty()),
-            ack: self.receipt || consistency.unwrap_or_default() != Consistency::LocalOne,
-            shown: target.shown,
-            limits: self.limits.clone(),
-            trace: traces::current(),
-            is_new_key: self.is_new_key,
-        }
-    }
-}
-
-/// A session that a write has changed.
-#[derive(Clone, Debug)]
+/// The response to a write.
+#[derive(Clone, Debug, Default)]
 pub struct Written {
-    /// The session as it is now, if that was asked for.
+    /// The session after the write, if the request asked for it.
     pub session: Option<LiveSession>,
-    /// Names the write, for a later call on any node.
+    /// Names the write, for a later request at any node.
     pub causal_token: Bytes,
-    /// The caller is told only once [`Coordinator::synced`] has waited for this block of the log.
-    pub unsynced: Option<u64>,
-    pub(super) state: Bytes,
+    /// When the session expires if it is not used again, in milliseconds since the Unix epoch. 0 if that is unknown: a
+    /// retry may find the session gone.
+    pub expires_at_ms: u64,
+    /// How long after its last use that is, in milliseconds.
+    pub expires_after_ms: u64,
 }
 
-impl Written {
-    /// When the session ends if it is not used again, in milliseconds since the Unix epoch, and how long after
-    /// its last use that is; none if nothing can be told of it: to a retry it may have gone meanwhile.
-    #[must_use]
-    pub fn expiry_ms(&self) -> Option<(u64, u64)> {
-        let view = SessionView::open(&self.state, &DecodeLimits::default()).ok()?;
-        let expires_at_ms = view.expires_at_ms();
-        Some((expires_at_ms, expires_at_ms.saturating_sub(view.last_seen_ms())))
+/// A write that has passed its checks. Later attempts keep it, because the write itself changes what was checked.
+pub(super) struct Plan<'a> {
+    pub(super) target: Target,
+    pub(super) command: Cow<'a, Command>,
+    pub(super) terms: Terms,
+    /// The device of the command's login; empty if unknown.
+    pub(super) device: &'a str,
+    pub(super) before: Before,
+}
+
+/// What a login or a revocation must know about the session that it changes.
+#[derive(Default)]
+pub(super) struct Before {
+    /// Who was logged in. Buffered writes skip this copy, since only admitted requests change a login.
+    pub(super) principal: Option<String>,
+    /// The absolute deadline, in milliseconds since the Unix epoch.
+    pub(super) deadline_ms: u64,
+}
+
+/// The plan of an earlier attempt, or a new one.
+pub(super) fn planned<'p, 'a>(
+    kept: &'p mut Option<Plan<'a>>,
+    plan: impl FnOnce() -> Attempt<Plan<'a>>,
+) -> Attempt<&'p mut Plan<'a>> {
+    match kept {
+        Some(plan) => Ok(plan),
+        None => Ok(kept.insert(plan()?)),
     }
 }
 
 impl Coordinator {
-    /// Waits until the disk has a block of the log for good.
-    ///
-    /// # Errors
-    /// The disk has failed. The write may have spread all the same.
-    pub async fn synced(&self, block: u64) -> Result<(), Failure> {
-        Ok(self.engine.synced_block(block).await?)
-    }
-
-    /// The answer to a write, with the session as the write left it if that is wanted.
-    pub(super) async fn written(
-        &self,
-        committed: Committed,
-        target: Target,
-        is_shown: bool,
-    ) -> Result<Written, Failure> {
-        let session = match is_shown {
-            true => Some(self.show(&committed.state, target, &[]).await.map_err(shown_later)?.session),
-            false => None,
-        };
-        let causal_token = token(target, &committed);
-        Ok(Written { session, causal_token, unsynced: None, state: committed.state })
-    }
-
-    /// Executes a command and waits for what its options ask for.
-    pub(crate) async fn write(
+    /// Checks that a session may be changed.
+    pub(super) fn check_writable(
         &self,
         target: Target,
-        command: Command,
-        terms: Terms,
-        deadline: Deadline,
-    ) -> Result<Committed, Failure> {
-        let WriteOptions { causal_token, consistency, .. } = &terms.options;
-        let level = consistency.unwrap_or_default();
-        check_idempotency_key(&terms.options.idempotency_key)?;
-        self.wait_for_token(causal_token, target, deadline).await?;
-        self.counters.add_write();
-        let options = terms.execute_options(target);
-        let is_of_session = target.partition != self.global();
-        let committed = match self.engine.execute(target.key, command.clone(), &options).await {
-            Err(EngineError::Refused(StepError::Partial)) => {
-                self.complete(target, deadline).await;
-                self.engine.execute(target.key, command, &options).await
-            }
-            Err(EngineError::Refused(StepError::NotFound | StepError::Expired)) if is_of_session => {
-                self.look_elsewhere(target, causal_token, deadline).await?;
-                self.engine.execute(target.key, command, &options).await
-            }
-            outcome => outcome,
-        };
-        let committed = match committed {
-            Ok(committed) => committed,
-            Err(error) => return Err(self.refusal(target, error).await),
-        };
-        if level != Consistency::LocalOne {
-            self.confirm(target, &committed, level, deadline).instrument(traces::part("confirm")).await?;
+        causal_token: &Bytes,
+        policy: &Policy,
+        progress: &Progress,
+    ) -> Attempt<Before> {
+        // The presented ID may come from a rotation that has not arrived yet.
+        Self::require_token(causal_token, target, progress)?;
+        let denier = Denier { target, causal_token, progress };
+        denier.repeat()?;
+        let now_ms = self.now_ms(progress)?;
+        let state =
+            progress.loaded.state(&self.engine, target.key).map_err(|stop| denier.unreadable(stop))?;
+        let state = state.ok_or_else(|| denier.not_found())?;
+        let mut view = SessionView::open(&state, &self.decode_limits)?;
+        let purpose = Purpose::Write(target.shown);
+        let valid =
+            match self.check_validity(&mut view, target.key, purpose, policy, now_ms, &progress.loaded)? {
+                Ok(valid) => valid,
+                // The engine rejects these itself, unless the request repeats a write that it has already applied.
+                Err(Denial::Revoked(_)) => return Ok(Before::default()),
+                Err(Denial::Partial) if progress.rest_of_record.is_finished() => return Ok(Before::default()),
+                Err(denial) => return Err(denier.deny(denial, now_ms)),
+            };
+        if let Some(principal) = valid.principal().filter(|_| period::is_to_list_again(&view, now_ms)) {
+            let listing = || Listing::new(view.namespace(), principal, target.key);
+            progress.relisting.or_wait(|| Wait::Relisting(listing()))?;
         }
-        Ok(committed)
+        let auth = valid.auth.as_ref().filter(|_| progress.is_admitted);
+        let principal = auth.map(|auth| auth.principal.to_owned());
+        Ok(Before { principal, deadline_ms: view.absolute_deadline_ms() })
     }
 
-    /// Waits until this replica holds all that a token names.
-    pub(super) async fn wait_for_token(
+    /// Commits a plan, and keeps the lists of the principals that it logs in or out up to date.
+    pub(super) fn apply<'p>(
         &self,
-        token: &[u8],
-        target: Target,
-        deadline: Deadline,
-    ) -> Result<(), Failure> {
-        if token.is_empty() {
-            return Ok(());
-        }
-        let CausalToken { partition, vector } = CausalToken::decode(token)?;
-        let key = if partition == target.partition {
-            target.key
-        } else if partition == self.global() {
-            // Of a logout everywhere: any key of its partition will do, as it names a write to no session.
-            self.records.policy_key("")
-        } else {
-            // A token of another partition says nothing about this session.
-            return Ok(());
-        };
-        let wait = deadline.left_to_wait(&*self.env.clock);
-        if planted!(TokenIsIgnored) {
-            return Ok(());
-        }
-        let was_here = self.router.is_here(target.partition);
-        let held = self.closing.run_until_cancelled(self.engine.wait_for(&key, &vector, wait)).await;
-        held.and_then(Result::ok).ok_or_else(|| {
-            let message = "this replica did not get what causal_token names within the deadline";
-            Failure::new(Reason::NotYet, message)
-        })?;
-        if was_here && !self.router.is_here(target.partition) {
-            // This node may have handed over all that it had, and be about to leave or to forget it.
-            let message = "the session's partition has moved to other nodes meanwhile";
-            return Err(Failure::new(Reason::NotReady, message));
-        }
-        Ok(())
-    }
-
-    /// What a caller is told of a write that the engine has refused.
-    pub(super) async fn refusal(&self, target: Target, error: EngineError) -> Failure {
-        match error {
-            // The engine tells that it ended; the record tells how.
-            EngineError::Refused(StepError::Revoked) => self.ended(target).await,
-            EngineError::Refused(StepError::Rotated) => {
-                self.note_replay(target).await;
-                self.ended(target).await
+        namespace: &str,
+        plan: &mut Plan<'_>,
+        progress: &'p mut Progress,
+    ) -> Attempt<(&'p Committed, &'p Progress)> {
+        let target = plan.target;
+        if login_of(&plan.command).is_some() {
+            // The list entry comes first, so that no valid session is missing from the list.
+            let epoch_seen = progress.login.or_wait(|| Wait::Login(Login::new(namespace, plan)))?;
+            if let Some(auth) =
+                changes_mut(plan.command.to_mut()).and_then(|changes| changes.set_auth.as_mut())
+            {
+                auth.epoch_seen.clone_from(epoch_seen);
             }
-            error => error.into(),
         }
+        let committed = self.commit(target, &plan.command, &plan.terms, progress);
+        let progress = &*progress;
+        let written = catch(committed.and_then(|()| Self::acknowledged(target, &plan.terms, progress)))?;
+
+        let previous = plan.before.principal.as_deref();
+        let next = login_of(&plan.command).filter(|next| previous != Some(next));
+        let unlisted = match &written {
+            Ok(_) if next.is_some() || matches!(*plan.command, Command::Revoke { .. }) => previous,
+            // A rejected login leaves the list again; one that may have been applied stays.
+            Err(failure) if failure.changed_nothing() => next,
+            _ => None,
+        };
+        if let Some(principal) = unlisted.filter(|principal| !principal.is_empty()) {
+            progress.unlisting.or_wait(|| Wait::Unlisting(Listing::new(namespace, principal, target.key)))?;
+        }
+        Ok((written?, progress))
     }
 
-    /// How the session, or the id that was shown, came to its end.
-    async fn ended(&self, target: Target) -> Failure {
-        let Ok(Some(record)) = self.engine.read(target.key).await else { return StepError::Revoked.into() };
-        let now_ms = self.env.clock.wall_ms();
-        match SessionView::open(&record.state, &self.decode_limits) {
-            Ok(view) if view.revocation().is_some() => revoked(&view, now_ms),
-            Ok(view) => rotated(view.ids(), now_ms),
-            Err(error) => error.into(),
+    /// The response to a write. `call.target` has the ID that is valid after it.
+    pub(super) fn written(
+        &self,
+        call: Call<'_>,
+        committed: &Committed,
+        return_session: bool,
+        progress: &Progress,
+    ) -> Attempt<Written> {
+        let causal_token = CausalToken::encode(call.target.partition, &committed.vector);
+        let mut written = Written { causal_token, ..Written::default() };
+        if return_session {
+            let session = catch(self.session_after(call, &committed.state, progress))?;
+            written.session = Some(session.map_err(applied_but_unreadable)?);
+        }
+        if let Ok(view) = SessionView::open(&committed.state, &self.decode_limits) {
+            written.expires_at_ms = view.expires_at_ms();
+            written.expires_after_ms = written.expires_at_ms.saturating_sub(view.last_seen_ms());
+        }
+        Ok(written)
+    }
+
+    fn session_after(&self, call: Call<'_>, state: &Bytes, progress: &Progress) -> Attempt<LiveSession> {
+        let target = call.target;
+        let denier = Denier { target, causal_token: &Bytes::new(), progress };
+        denier.repeat()?;
+        let policy = &self.records.policy(call.namespace, &progress.loaded)?.policy;
+        let now_ms = self.now_ms(progress)?;
+        let mut view = SessionView::open(state, &self.decode_limits)?;
+        let purpose = Purpose::Read(target.shown);
+        match self.check_validity(&mut view, target.key, purpose, policy, now_ms, &progress.loaded)? {
+            Ok(valid) => Ok(valid.into_record(view, now_ms).session()?),
+            Err(denial @ (Denial::ReplacedId { .. } | Denial::Evicted(_))) => {
+                Err(denier.deny(denial, now_ms))
+            }
+            // No other replica can change the state that the write has left.
+            Err(denial) => Err(Stop::Failed(denial.failure(now_ms))),
         }
     }
 }
 
-/// A write is made, and its session cannot be shown now. A caller who is told to try again would make the write
-/// twice.
-fn shown_later(failure: Failure) -> Failure {
+/// The principal that a command logs in; empty for a logout, `None` if it leaves the login as it is.
+pub(super) fn login_of(command: &Command) -> Option<&str> {
+    let changes = match command {
+        Command::Create(create) => &create.changes,
+        Command::Update(update) => &update.changes,
+        Command::Rotate(rotate) => &rotate.update.changes,
+        _ => return None,
+    };
+    changes.set_auth.as_ref().map(|auth| &*auth.principal)
+}
+
+fn changes_mut(command: &mut Command) -> Option<&mut Changes> {
+    match command {
+        Command::Create(create) => Some(&mut create.changes),
+        Command::Update(update) => Some(&mut update.changes),
+        Command::Rotate(rotate) => Some(&mut rotate.update.changes),
+        _ => None,
+    }
+}
+
+/// A write is applied, but its session cannot be read. A retryable error would make the client write twice.
+fn applied_but_unreadable(failure: Failure) -> Failure {
     if failure.reason().retry_after_ms() == 0 {
         return failure;
     }
     tracing::debug!(reason = failure.reason().as_str(), "a session cannot be shown after a write");
     let message = "the write may have been applied, but the session cannot be shown now";
     Failure::new(Reason::TimedOut, message)
-}
-
-pub(super) fn token(target: Target, committed: &Committed) -> Bytes {
-    CausalToken::encode(target.partition, &committed.vector)
 }

@@ -46,12 +46,6 @@ impl Place<'_> {
     }
 
     /// The records that may say something about sessions alive at this time, the newest last.
-    #[must_use]
-    pub fn relevant(&self, now_ms: u64) -> Vec<Key> {
-        self.keys(now_ms).collect()
-    }
-
-    /// The same, one by one.
     pub(crate) fn keys(self, now_ms: u64) -> impl Iterator<Item = Key> {
         let first = now_ms.saturating_sub(PERIOD_MS) / PERIOD_MS;
         let last = now_ms.saturating_add(AHEAD_MS) / PERIOD_MS;
@@ -79,8 +73,8 @@ mod tests {
             written_ms in 0..u64::MAX / 4, after_ms in 0..=PERIOD_MS, ahead_ms in 0..AHEAD_MS,
         ) {
             let (key, ends_ms) = PLACE.current(written_ms);
-            prop_assert!(PLACE.relevant(written_ms + after_ms).contains(&key));
-            prop_assert!(PLACE.relevant(written_ms.saturating_sub(ahead_ms)).contains(&key));
+            prop_assert!(PLACE.keys(written_ms + after_ms).any(|known| known == key));
+            prop_assert!(PLACE.keys(written_ms.saturating_sub(ahead_ms)).any(|known| known == key));
             prop_assert!(written_ms + after_ms < ends_ms);
         }
     }
@@ -91,6 +85,6 @@ mod tests {
         let foreign = Place { namespace: "bank", ..PLACE };
         let keys: BTreeSet<Key> = [PLACE, other, foreign].iter().map(|place| place.current(0).0).collect();
         assert_eq!(keys.len(), 3);
-        assert!(PLACE.relevant(PERIOD_MS / 2).len() <= 2);
+        assert!(PLACE.keys(PERIOD_MS / 2).count() <= 2);
     }
 }

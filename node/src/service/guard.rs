@@ -3,15 +3,18 @@
 
 use std::borrow::Cow;
 
-use crate::access::{Caller, Role};
+use super::Service;
+use crate::access::{Caller, Role, role_of};
 use crate::status::Failure;
+use crate::telemetry::Method;
 
 /// Proof that one request in one namespace has passed the grants and the rate limit of its caller.
 pub struct Permit<'a> {
     caller: Cow<'a, Caller>,
     method: &'static str,
     namespace: Cow<'a, str>,
-    role: Role,
+    /// `None` for a method that any client with a grant may call.
+    role: Option<Role>,
 }
 
 impl<'a> Permit<'a> {
@@ -26,7 +29,17 @@ impl<'a> Permit<'a> {
         namespace: &'a str,
     ) -> Result<Self, Failure> {
         caller.admit(method, role, namespace)?;
-        Ok(Self { caller: Cow::Borrowed(caller), method, namespace: Cow::Borrowed(namespace), role })
+        Ok(Self {
+            caller: Cow::Borrowed(caller),
+            method,
+            namespace: Cow::Borrowed(namespace),
+            role: Some(role),
+        })
+    }
+
+    /// Admits a request that names no namespace and needs no role. The permit opens no operation that needs one.
+    pub(crate) fn without_role(caller: &'a Caller, method: &'static str) -> Self {
+        Self { caller: Cow::Borrowed(caller), method, namespace: Cow::Borrowed(""), role: None }
     }
 
     /// The same permit for a request that outlives the buffer that it arrived in.
@@ -43,7 +56,7 @@ impl<'a> Permit<'a> {
     /// # Errors
     /// The caller lacks the role in this namespace.
     pub fn require(&self, role: Role) -> Result<(), Failure> {
-        if role == self.role {
+        if Some(role) == self.role {
             return Ok(());
         }
         self.caller.require(self.method, role, &self.namespace)
@@ -55,9 +68,55 @@ impl<'a> Permit<'a> {
         &self.caller
     }
 
+    pub(super) fn method(&self) -> &'static str {
+        self.method
+    }
+
     /// The only namespace that the request may touch.
     #[must_use]
     pub fn namespace(&self) -> &str {
         &self.namespace
+    }
+}
+
+impl Service {
+    /// Admits a request about sessions. A rejection is counted in the request metrics.
+    pub(crate) fn permit<'a>(
+        &self,
+        caller: &'a Caller,
+        method: Method,
+        namespace: &'a str,
+    ) -> Result<Permit<'a>, Failure> {
+        let (path, role) = method_grant(method);
+        Permit::request(caller, path, role, namespace).map_err(|failure| self.rejected(method, failure))
+    }
+}
+
+/// The role of a method that is about one namespace. In a constant, a method without one does not compile.
+#[allow(clippy::panic, reason = "only the compiler runs it")]
+pub(crate) const fn required_role(path: &str) -> Role {
+    match role_of(path) {
+        Some(role) => role,
+        None => panic!("the method needs no role of its own"),
+    }
+}
+
+/// A method's path in the table of roles, and its role.
+pub(super) fn method_grant(method: Method) -> (&'static str, Role) {
+    macro_rules! grant {
+        ($name:literal) => {{
+            const PATH: &str = concat!("/sojourn.session.v1.SessionService/", $name);
+            (PATH, const { required_role(PATH) })
+        }};
+    }
+    match method {
+        Method::BatchGet => grant!("BatchGet"),
+        Method::Create => grant!("Create"),
+        Method::Get => grant!("Get"),
+        Method::Receipt => grant!("Receipt"),
+        Method::Revoke => grant!("Revoke"),
+        Method::Rotate => grant!("Rotate"),
+        Method::Touch => grant!("Touch"),
+        Method::Update => grant!("Update"),
     }
 }

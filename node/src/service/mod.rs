@@ -1,8 +1,83 @@
 //! The request service: the one path from a front end to the sessions of the cluster.
+//!
+//! It owns authorization, rate limits, in-flight limits, quotas, the audit log, request metrics, session IDs and
+//! forwarding. A front end decodes a request, obtains a [`Permit`], calls [`Service::attempt`] and, if that must wait,
+//! [`Service::resume`], and encodes the response. Requests about Redis keys take the same steps in [`keys`]. Protobuf
+//! appears only as the wire format between nodes, in `forward` and `keys::wire`.
 
+mod audit;
+mod batch;
+mod create;
+mod dispatch;
+pub(crate) mod forward;
 mod guard;
+mod ids;
 pub mod keys;
-mod sealed_ids;
+mod metrics;
+mod request;
+mod sessions;
+mod target;
 
+use std::sync::Arc;
+
+pub(crate) use batch::BatchRead;
+pub(crate) use forward::IdSeal;
 pub use guard::Permit;
-pub(crate) use sealed_ids::IdSeal;
+pub(crate) use guard::required_role;
+pub(crate) use ids::is_well_formed;
+pub(crate) use request::{Malformed, Origin, Request, Response};
+pub(crate) use sessions::Wait;
+
+use self::keys::{Keys, KeysParts};
+use self::target::IdSecrets;
+use crate::access::Access;
+use crate::coordinator::Coordinator;
+use crate::replication::Replication;
+use crate::security::IdKeys;
+
+/// Serves the requests of all front ends.
+pub struct Service {
+    coordinator: Arc<Coordinator>,
+    replication: Arc<Replication>,
+    id_secrets: IdSecrets,
+    id_seal: IdSeal,
+    keys: Arc<Keys>,
+}
+
+impl Service {
+    /// `key_secret` is derived from the cluster key, and encrypts the session IDs of forwarded requests.
+    pub(crate) fn new(
+        coordinator: Arc<Coordinator>,
+        replication: Arc<Replication>,
+        access: Arc<Access>,
+        key_secret: &[u8; 32],
+        id_keys: &IdKeys,
+    ) -> Self {
+        let id_secrets = IdSecrets::new(id_keys.session_secrets());
+        let id_seal = IdSeal::new(key_secret, coordinator.env.rng.clone());
+        let keys = Keys::new(KeysParts {
+            coordinator: coordinator.clone(),
+            replication: replication.clone(),
+            access,
+            key_secret: *key_secret,
+            id_secrets: id_keys.session_secrets(),
+        });
+        Self { coordinator, replication, id_secrets, id_seal, keys }
+    }
+
+    /// The part of the service for Redis keys.
+    #[must_use]
+    pub fn keys(&self) -> &Arc<Keys> {
+        &self.keys
+    }
+
+    /// Encrypts and decrypts the session IDs that travel between nodes.
+    pub(crate) fn id_seal(&self) -> &IdSeal {
+        &self.id_seal
+    }
+
+    /// This node's ID, as responses report it.
+    pub(crate) fn replica_id(&self) -> u32 {
+        self.coordinator.router.own().0.into()
+    }
+}

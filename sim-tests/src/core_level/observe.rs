@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use sojourn_node::coordinator::Target;
+use sojourn_node::coordinator::{Progress, Target};
 use sojourn_node::engine::Engine;
 use sojourn_node::membership::Membership;
 use sojourn_node::session::{Key, Partition, SecretHash};
@@ -122,11 +122,10 @@ impl World {
         let now_ms = machine.clock.look_ms();
         let (mut shown, hash) = judge(record.as_ref().map(|record| &record.state), now_ms);
         if let (Shown::Live(_), Some(record)) = (&shown, &record) {
-            let target = Target { key, partition, shown: SecretHash::FIRST };
-            match run.coordinator.is_live_now(target, &record.state, now_ms) {
-                Some(Ok(false)) => shown = Shown::Revoked,
-                Some(Ok(true)) => {}
-                Some(Err(_)) | None => return self.probe_cold(node, session, key),
+            match run.coordinator.inspect(key, &record.state, now_ms, &Progress::default()) {
+                Ok(Some(_)) => shown = Shown::Revoked,
+                Ok(None) => {}
+                Err(_) => return self.probe_cold(node, session, key),
             }
         }
         let is_live = matches!(shown, Shown::Live(_));

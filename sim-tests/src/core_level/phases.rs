@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use sojourn_node::coordinator::{ReadOptions, Target, WriteOptions};
+use sojourn_node::coordinator::{Operation, ReadOptions, Target, WriteOptions};
 use sojourn_node::directory::Policy;
 use sojourn_node::engine::{Changes, Durability};
 use sojourn_node::membership::ClusterState;
@@ -153,7 +153,7 @@ async fn fresh_calls(sim: &Sim) {
             let level = if reader == region { Consistency::LocalQuorum } else { Consistency::LocalOne };
             let causal_token = token_of(target.partition, &token);
             let options = ReadOptions { consistency: Some(level), causal_token, ..ReadOptions::default() };
-            one_call(sim, operation, reader, fresh(Call::Read(options))).await;
+            one_call(sim, operation, reader, fresh(Call::Session(Operation::Read(options)))).await;
             operation += 1;
         }
     }

@@ -34,7 +34,6 @@ pub(crate) fn session(session: LiveSession) -> pb::Session {
 
 /// The answer to a read, by the node `replica_id`.
 pub(crate) fn read_answer(answer: ReadAnswer, key: &Key, replica_id: u32) -> pb::GetResponse {
-    let staleness = |RegionStaleness { region, staleness_ms }| pb::RegionStaleness { region, staleness_ms };
     pb::GetResponse {
         session: Some(shown(answer.session, key)),
         causal_token: answer.causal_token,
@@ -43,6 +42,10 @@ pub(crate) fn read_answer(answer: ReadAnswer, key: &Key, replica_id: u32) -> pb:
         revocations_staleness: answer.staleness.into_iter().map(staleness).collect(),
         answered_at_ms: answer.answered_at_ms,
     }
+}
+
+pub(crate) fn staleness(RegionStaleness { region, staleness_ms }: RegionStaleness) -> pb::RegionStaleness {
+    pb::RegionStaleness { region, staleness_ms }
 }
 
 pub(crate) fn receipt(receipt: Receipt) -> pb::Receipt {

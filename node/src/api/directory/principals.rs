@@ -2,14 +2,12 @@
 
 use bytes::Bytes;
 use sojourn_proto::directory::v1 as pb;
-use sojourn_proto::session::v1 as session_pb;
-use sojourn_proto::session::v1::pipeline_call::Call;
-use sojourn_proto::session::v1::pipeline_reply::Reply;
 
 use crate::api::convert;
-use crate::api::handler::{Handler, Hop};
+use crate::api::handler::Handler;
 use crate::api::status::Failure;
-use crate::coordinator::{Deadline, ListedSession, PrincipalName};
+use crate::coordinator::{Deadline, ListedSession, Outcome, PrincipalName, ReadOptions};
+use crate::service::Permit;
 use crate::session::Key;
 
 impl Handler {
@@ -40,6 +38,7 @@ impl Handler {
 
     pub(super) async fn end_all_sessions(
         &self,
+        permit: &Permit<'_>,
         request: pb::EndAllSessionsRequest,
         deadline: Deadline,
     ) -> Result<pb::EndAllSessionsResponse, Failure> {
@@ -47,7 +46,7 @@ impl Handler {
         of.check()?;
         let kept = match &request.keep_session_id[..] {
             "" => None,
-            id => Some(self.own_session(&request, id, deadline).await?),
+            id => Some(self.own_session(permit, &request, id, deadline).await?),
         };
         let (options, wait) = (convert::write_options(request.options)?, convert::receipt_wait(request.wait));
         let receipt = self.coordinator.end_all_sessions(of, kept, options, wait, deadline).await?;
@@ -68,23 +67,19 @@ impl Handler {
     /// A live session of the principal, which the call is to spare.
     async fn own_session(
         &self,
+        permit: &Permit<'_>,
         request: &pb::EndAllSessionsRequest,
         id: &str,
         deadline: Deadline,
     ) -> Result<Key, Failure> {
         let causal_token = request.options.as_ref().map(|options| options.causal_token.clone());
         let options =
-            session_pb::ReadOptions { causal_token: causal_token.unwrap_or_default(), ..Default::default() };
-        let (namespace, session_id) = (request.namespace.clone(), id.to_owned());
-        let get = session_pb::GetRequest { namespace, session_id, options: Some(options) };
-        let session = match self.dispatch_one(Call::Get(get), deadline, Hop::First).await? {
-            Reply::Get(found) => found.session.unwrap_or_default(),
-            Reply::Error(error) => return Err(Failure::from(error)),
-            _ => session_pb::Session::default(),
-        };
-        let is_own = session.auth.is_some_and(|auth| auth.principal == request.principal);
-        let key = <[u8; 16]>::try_from(&session.feed_key[..]).ok().filter(|_| is_own);
-        key.map(Key).ok_or_else(|| Failure::field("keep_session_id", "a live session of this principal"))
+            ReadOptions { causal_token: causal_token.unwrap_or_default(), ..ReadOptions::default() };
+        let response = self.service.read_within(permit, id.to_owned(), options, deadline).await?;
+        match response.outcome {
+            Outcome::Read(read) if read.session.principal() == Some(&request.principal) => Ok(response.key),
+            _ => Err(Failure::field("keep_session_id", "a live session of this principal")),
+        }
     }
 }
 

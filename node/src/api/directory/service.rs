@@ -1,7 +1,6 @@
 //! `sojourn.directory.v1.DirectoryService`.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use sojourn_proto::directory::v1 as pb;
 use sojourn_proto::directory::v1::directory_service_server::DirectoryService;
@@ -9,10 +8,8 @@ use tonic::{Request, Response, Status};
 
 use super::super::handler::Handler;
 use super::super::timeout;
-use crate::access::Caller;
-use crate::api::access::{Governed, Seen, begin};
+use crate::api::access::{RequiresGrant, Seen};
 use crate::api::status::Failure;
-use crate::coordinator::Deadline;
 
 /// The service.
 pub(in crate::api) struct Directory {
@@ -25,24 +22,9 @@ impl Directory {
     }
 }
 
-/// Answers a call if its client has a grant for it, and tells the audit log.
-pub(in crate::api) async fn answer<M: Governed, A: Seen, Answer: Future<Output = Result<A, Failure>>>(
-    handler: &Handler,
-    caller: &Caller,
-    message: M,
-    timeout: Option<Duration>,
-    serve: impl FnOnce(M, Deadline) -> Answer,
-) -> Result<A, Failure> {
-    message.admit(caller)?;
-    let entry = begin(&message, caller)?;
-    let answer = handler.coordinator.admitted(timeout, |deadline| serve(message, deadline)).await;
-    caller.ended(entry, answer.as_ref().err().map(|failure| failure.reason().as_str()));
-    answer.map(|answer| answer.seen_by(caller))
-}
-
 /// Methods differ only in their types.
 macro_rules! unary {
-    ($($method:ident: $request:ident -> $response:ident by $handler:ident;)*) => {
+    ($($method:ident: $request:ident -> $response:ident by $handler:ident $(with $permit:ident)?;)*) => {
         #[tonic::async_trait]
         impl DirectoryService for Directory {
             $(async fn $method(
@@ -52,9 +34,11 @@ macro_rules! unary {
                 let (metadata, extensions, message) = request.into_parts();
                 let caller = self.handler.caller(&extensions);
                 let timeout = timeout::timeout(&metadata)?;
-                let serve = |message, deadline| self.handler.$handler(message, deadline);
-                let answer = answer(&self.handler, &caller, message, timeout, serve).await;
-                answer.map(Response::new).map_err(Failure::into_status)
+                let permit = message.permit(&caller).map_err(Failure::into_status)?;
+                $(let $permit = &permit;)?
+                let serve = |deadline| self.handler.$handler($($permit,)? message, deadline);
+                let response = self.handler.service.execute(&permit, timeout, serve).await;
+                response.map(|response| Response::new(response.seen_by(&caller))).map_err(Failure::into_status)
             })*
         }
     };
@@ -63,7 +47,7 @@ macro_rules! unary {
 unary! {
     list_sessions: ListSessionsRequest -> ListSessionsResponse by list_sessions;
     end_session: EndSessionRequest -> EndSessionResponse by end_session;
-    end_all_sessions: EndAllSessionsRequest -> EndAllSessionsResponse by end_all_sessions;
+    end_all_sessions: EndAllSessionsRequest -> EndAllSessionsResponse by end_all_sessions with permit;
     end_namespace: EndNamespaceRequest -> EndNamespaceResponse by end_namespace;
     receipt: ReceiptRequest -> ReceiptResponse by principal_receipt;
     get_policy: GetPolicyRequest -> GetPolicyResponse by get_policy;

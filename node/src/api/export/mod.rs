@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status};
 
 use self::give::Giver;
 use self::tag::Tagger;
-use super::access::{Governed, Seen, begin};
+use super::access::{RequiresGrant, Seen};
 use super::handler::Handler;
 use super::stalled::unless_stalled;
 use super::status::{Failure, Reason};
@@ -49,21 +49,19 @@ impl Exports {
         tag::lineage(&self.handler.coordinator.router.membership()).ok_or_else(unknown)
     }
 
-    fn permit(&self) -> Result<tokio::sync::OwnedSemaphorePermit, Failure> {
+    fn slot(&self) -> Result<tokio::sync::OwnedSemaphorePermit, Failure> {
         self.transfers.clone().try_acquire_owned().map_err(|_| {
             Failure::new(Reason::Overloaded, "eight exports and imports are under way at this node already")
         })
     }
 
     fn begin(&self, request: pb::ExportRequest) -> Result<Giver, Failure> {
-        self.handler.coordinator.refuse_if_unready()?;
-        let permit = self.permit()?;
-        Giver::new(self.handler.clone(), self.tagger.clone(), self.lineage()?, request, permit)
+        let slot = self.slot()?;
+        Giver::new(self.handler.clone(), self.tagger.clone(), self.lineage()?, request, slot)
     }
 
     async fn list(&self, request: pb::ListNamespacesRequest) -> Result<pb::ListNamespacesResponse, Failure> {
-        self.handler.coordinator.refuse_if_unready()?;
-        let _permit = self.permit()?;
+        let _slot = self.slot()?;
         let partition = give::partition(&self.handler, request.partition)?;
         self.handler.holds(partition)?;
         let census = self.handler.count(partition, give::after(&request.after_key)?).await?;
@@ -78,7 +76,7 @@ impl Exports {
         request: pb::ImportRequest,
         deadline: Deadline,
     ) -> Result<pb::ImportResponse, Failure> {
-        let _permit = self.permit()?;
+        let _slot = self.slot()?;
         self.handler.take(&self.tagger, self.lineage()?, request, deadline).await
     }
 }
@@ -93,10 +91,8 @@ impl ExportService for Exports {
     ) -> Result<Response<Self::ExportStream>, Status> {
         let caller = self.handler.caller(request.extensions());
         let request = request.into_inner();
-        let entry = request.admit(&caller).and_then(|()| begin(&request, &caller));
-        let entry = entry.map_err(Failure::into_status)?;
-        let giver = self.begin(request);
-        caller.ended(entry, giver.as_ref().err().map(|failure| failure.reason().as_str()));
+        let permit = request.permit(&caller).map_err(Failure::into_status)?;
+        let giver = self.handler.service.execute_transfer(&permit, async { self.begin(request) }).await;
         let giver = giver.map_err(Failure::into_status)?;
         let chunks = futures::stream::try_unfold(giver, |mut giver| async move {
             let chunk = giver.next().await.map_err(Failure::into_status)?;
@@ -112,8 +108,10 @@ impl ExportService for Exports {
         request: Request<pb::ListNamespacesRequest>,
     ) -> Result<Response<pb::ListNamespacesResponse>, Status> {
         let caller = self.handler.caller(request.extensions());
-        let listed = self.list(request.into_inner()).await.map(|listed| listed.seen_by(&caller));
-        listed.map(Response::new).map_err(Failure::into_status)
+        let request = request.into_inner();
+        let permit = request.permit(&caller).map_err(Failure::into_status)?;
+        let listed = self.handler.service.execute_transfer(&permit, self.list(request)).await;
+        listed.map(|listed| Response::new(listed.seen_by(&caller))).map_err(Failure::into_status)
     }
 
     async fn import(
@@ -122,11 +120,10 @@ impl ExportService for Exports {
     ) -> Result<Response<pb::ImportResponse>, Status> {
         let (metadata, extensions, message) = request.into_parts();
         let caller = self.handler.caller(&extensions);
-        let entry = message.admit(&caller).and_then(|()| begin(&message, &caller));
-        let entry = entry.map_err(Failure::into_status)?;
+        let permit = message.permit(&caller).map_err(Failure::into_status)?;
         let timeout = timeout::timeout(&metadata)?;
-        let taken = self.handler.coordinator.admitted(timeout, |deadline| self.take(message, deadline)).await;
-        caller.ended(entry, taken.as_ref().err().map(|failure| failure.reason().as_str()));
+        let taken =
+            self.handler.service.execute(&permit, timeout, |deadline| self.take(message, deadline)).await;
         taken.map(Response::new).map_err(Failure::into_status)
     }
 }

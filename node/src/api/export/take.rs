@@ -72,7 +72,7 @@ impl Handler {
         self.holds(target.partition)?;
         let mut terms = Terms::default();
         if session.birth.generation != crate::session::Generation::NONE {
-            terms.limits = Some(self.keys.prepare_import(deadline).await?);
+            terms.limits = Some(self.service.keys().prepare_import(deadline).await?);
         }
         let command = Command::Merge(Box::new(session));
         match self.coordinator.write(target, command, terms, deadline).await {

@@ -20,11 +20,12 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use self::watcher::Watcher;
-use super::access::Governed;
+use super::access::RequiresGrant;
 use super::handler::Handler;
 use super::keep_alive::keep_alive;
 use super::stalled::unless_stalled;
 use super::status::{Failure, Reason};
+use crate::service::Permit;
 
 /// The service.
 pub(super) struct Feeds {
@@ -41,14 +42,13 @@ impl Feeds {
         Self { handler, stopping, watches }
     }
 
-    async fn begin(&self, request: pb::WatchRequest) -> Result<Watcher, Failure> {
-        self.handler.coordinator.refuse_if_unready()?;
-        let watch = request::read(request, &self.handler).await?;
-        let permit = self.watches.clone().try_acquire_owned().map_err(|_| {
+    async fn begin(&self, permit: &Permit<'_>, request: pb::WatchRequest) -> Result<Watcher, Failure> {
+        let watch = request::read(permit, request, &self.handler).await?;
+        let slot = self.watches.clone().try_acquire_owned().map_err(|_| {
             let message = "too many feeds are followed at this node (api.feed_watches_max)";
             Failure::new(Reason::Overloaded, message)
         })?;
-        Ok(Watcher::new(self.handler.clone(), watch, permit))
+        Ok(Watcher::new(self.handler.clone(), watch, slot))
     }
 }
 
@@ -59,10 +59,8 @@ impl FeedService for Feeds {
     async fn watch(&self, request: Request<pb::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let caller = self.handler.caller(request.extensions());
         let request = request.into_inner();
-        let watcher = match request.admit(&caller) {
-            Ok(()) => self.begin(request).await,
-            Err(failure) => Err(failure),
-        };
+        let permit = request.permit(&caller).map_err(Failure::into_status)?;
+        let watcher = self.handler.service.execute_transfer(&permit, self.begin(&permit, request)).await;
         let watcher = watcher.map_err(Failure::into_status)?;
         let messages = futures::stream::try_unfold(watcher, |mut watcher| async move {
             let message = watcher.next().await.map_err(Failure::into_status)?;

@@ -9,6 +9,7 @@ use crate::api::handler::Handler;
 
 use crate::api::status::{Failure, Reason};
 use crate::coordinator::{check_namespace, check_principal};
+use crate::service::Permit;
 use crate::session::{Key, Partition};
 
 /// Which events are told, and how much of them.
@@ -30,14 +31,18 @@ pub(super) struct Watch {
 }
 
 /// Checks a request.
-pub(super) async fn read(request: pb::WatchRequest, handler: &Handler) -> Result<Watch, Failure> {
+pub(super) async fn read(
+    permit: &Permit<'_>,
+    request: pb::WatchRequest,
+    handler: &Handler,
+) -> Result<Watch, Failure> {
     check_namespace(&request.namespace)?;
     if !request.principal.is_empty() {
         check_principal(&request.principal)?;
     }
     let target = match request.session_id.as_str() {
         "" => None,
-        id => Some(handler.held_target(&request.namespace, id).await?),
+        id => handler.service.find(permit, id).await?.first().copied(),
     };
     let mut partitions = asked(&request.partitions, handler)?;
     if let Some(target) = target {

@@ -8,15 +8,12 @@ use bytes::Bytes;
 use prost::Message;
 use prost::encoding::{WireType, encode_varint, encoded_len_varint, message};
 use sojourn_proto::session::v1 as pb;
-use sojourn_proto::session::v1::pipeline_call::Call;
-use sojourn_proto::session::v1::pipeline_reply::Reply;
 
 use super::Replies;
-use crate::api::handler::Handler;
+use crate::api::convert;
 use crate::coordinator::LiveRecord;
 use crate::session::view::Entry;
 use crate::session::{AuthView, DecodeError, Key, ValueKind, ValueView, varint};
-use crate::telemetry::Method;
 
 /// The field of a message that holds its answers.
 const REPLIES: u8 = 1;
@@ -39,21 +36,17 @@ impl Encoded {
 impl Replies for Encoded {
     type Message = Bytes;
 
-    fn answer_now(&mut self, handler: &Handler, id: u64, call: &Call) -> bool {
-        let Call::Get(request) = call else { return self.reply_now(handler, id, call) };
+    fn push_read(
+        &mut self,
+        id: u64,
+        record: LiveRecord<'_>,
+        causal_token: &[u8],
+        key: &Key,
+        replica_id: u32,
+    ) -> Result<(), DecodeError> {
         let before = self.message.len();
-        let read = |record: LiveRecord<'_>, causal_token: &[u8], key: &Key| {
-            put_read(self.message(), id, record, causal_token, key, handler.replica_id())
-        };
-        match handler.attempt(Method::Get, || handler.read_now(request, read), |it| it.as_ref().err()) {
-            Some(Ok(())) => {}
-            Some(Err(error)) => {
-                self.message.truncate(before);
-                self.push(pb::PipelineReply { id, reply: Some(Reply::Error(error)) });
-            }
-            None => return false,
-        }
-        true
+        let encoded = put_read(self.message(), id, record, causal_token, key, replica_id);
+        encoded.inspect_err(|_| self.message.truncate(before))
     }
 
     fn push(&mut self, reply: pb::PipelineReply) {
@@ -77,12 +70,13 @@ impl Replies for Encoded {
 fn put_read(
     out: &mut Vec<u8>,
     id: u64,
-    record: LiveRecord<'_>,
+    mut record: LiveRecord<'_>,
     causal_token: &[u8],
     key: &Key,
     replica_id: u32,
 ) -> Result<(), DecodeError> {
-    let (id_replaced, answered_at_ms) = (record.id_replaced, record.now_ms);
+    let LiveRecord { id_replaced, now_ms: answered_at_ms, .. } = record;
+    let staleness = std::mem::take(&mut record.staleness);
     put_message(out, REPLIES, |out| {
         put_number(out, 1, id);
         put_message(out, 3, |out| {
@@ -90,6 +84,7 @@ fn put_read(
             put_unless_empty(out, 2, causal_token);
             put_number(out, 3, replica_id.into());
             put_number(out, 4, id_replaced.into());
+            staleness.into_iter().for_each(|region| message::encode(5, &convert::staleness(region), out));
             put_number(out, 6, answered_at_ms);
             Ok(())
         })
@@ -189,10 +184,10 @@ fn put_field_head(out: &mut Vec<u8>, tag: u8, len: usize) {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+    use sojourn_proto::session::v1::pipeline_reply::Reply;
 
     use super::*;
-    use crate::api::convert;
-    use crate::coordinator::ReadAnswer;
+    use crate::coordinator::{ReadAnswer, RegionStaleness};
     use crate::session::laws::history::{World, history};
     use crate::session::{DecodeLimits, SessionView};
 
@@ -202,6 +197,7 @@ mod tests {
             history in history(),
             id in any::<u64>(),
             id_replaced in any::<bool>(),
+            staleness_ms in prop::collection::vec(any::<Option<u64>>(), 0..3),
             token_bytes in prop_oneof![0..200_usize, 16_200..16_400_usize],
             named in prop::collection::vec(0..4_usize, 0..3),
         ) {
@@ -212,7 +208,9 @@ mod tests {
                     .enumerate().filter(|(at, _)| named.contains(at)).map(|(_, name)| name.to_string()).collect();
                 let live = || {
                     let view = SessionView::open(&record, &DecodeLimits::default()).unwrap();
-                    LiveRecord { attributes: &names, ..LiveRecord::read(view, id_replaced, 5).unwrap() }
+                    let region = |&staleness_ms| RegionStaleness { region: "eu".into(), staleness_ms };
+                    let staleness = staleness_ms.iter().map(region).collect();
+                    LiveRecord { attributes: &names, staleness, ..LiveRecord::read(view, id_replaced, 5).unwrap() }
                 };
                 let mut copied = Vec::new();
                 put_read(&mut copied, id, live(), &token, &key, 3).unwrap();

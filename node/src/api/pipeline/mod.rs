@@ -1,5 +1,5 @@
-//! Many calls under way on one stream: what needs no wait is answered inline,
-//! the rest runs side by side up to a bound, answers that are ready share a message.
+//! Many requests on one stream. A message is a batch of attempts: those that complete are answered inline, the others
+//! wait concurrently up to a limit, and responses that are ready share a message.
 
 mod encoded;
 mod service;
@@ -14,14 +14,18 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, Stream, StreamExt};
 use prost::Message;
 use sojourn_proto::session::v1 as pb;
-use sojourn_proto::session::v1::pipeline_call::Call;
+use sojourn_proto::session::v1::pipeline_reply::Reply;
 use tonic::Status;
 use tracing::Instrument;
 
+use super::convert;
 use super::ending::{Ending, Endings};
-use super::handler::{Handler, Hop};
+use super::handler::{Handler, Started};
 use super::status::Failure;
 use crate::access::Caller;
+use crate::coordinator::{LiveRecord, ReadAnswer};
+use crate::service::Origin;
+use crate::session::{DecodeError, Key};
 
 pub(super) use service::PipelineService;
 
@@ -30,15 +34,18 @@ pub(super) trait Replies: Default + Unpin {
     /// What is sent.
     type Message;
 
-    /// Adds the answer to a call if that needs no wait.
-    fn answer_now(&mut self, handler: &Handler, id: u64, call: &Call) -> bool {
-        self.reply_now(handler, id, call)
-    }
-
-    /// The same for calls that have no shorter way.
-    fn reply_now(&mut self, handler: &Handler, id: u64, call: &Call) -> bool {
-        let reply = handler.call_now(call).map(|reply| pb::PipelineReply { id, reply: Some(reply) });
-        reply.map(|reply| self.push(reply)).is_some()
+    /// Adds the response to a read that has completed from memory. After an error, nothing was added.
+    fn push_read(
+        &mut self,
+        id: u64,
+        record: LiveRecord<'_>,
+        causal_token: &[u8],
+        key: &Key,
+        replica_id: u32,
+    ) -> Result<(), DecodeError> {
+        let response = convert::read_answer(ReadAnswer::of(record, causal_token)?, key, replica_id);
+        self.push(pb::PipelineReply { id, reply: Some(Reply::Get(response)) });
+        Ok(())
     }
 
     /// Adds an answer.
@@ -80,7 +87,7 @@ impl Replies for Plain {
 /// answer, so whoever called knows that what has none by then was not done.
 pub(super) struct Answers<S, R> {
     handler: Arc<Handler>,
-    hop: Hop,
+    origin: Origin,
     caller: Caller,
     calls: Option<S>,
     backlog: VecDeque<pb::PipelineCall>,
@@ -95,10 +102,16 @@ where
     R: Replies,
 {
     /// Answers the calls of a stream until it ends or the node stops.
-    pub(super) fn new(handler: Arc<Handler>, hop: Hop, caller: Caller, calls: S, endings: &Endings) -> Self {
+    pub(super) fn new(
+        handler: Arc<Handler>,
+        origin: Origin,
+        caller: Caller,
+        calls: S,
+        endings: &Endings,
+    ) -> Self {
         let (backlog, under_way) = (VecDeque::new(), FuturesUnordered::new());
         let (ending, replies) = (endings.of_stream(), R::default());
-        Self { handler, hop, caller, calls: Some(calls), backlog, under_way, ending, replies }
+        Self { handler, origin, caller, calls: Some(calls), backlog, under_way, ending, replies }
     }
 
     /// Takes calls from the stream while there is room; false if it has to wait for more.
@@ -125,24 +138,30 @@ where
     fn start(&mut self, cx: &mut Context<'_>) -> Option<pb::PipelineReply> {
         let pb::PipelineCall { id, timeout_ms, call, traceparent } = self.backlog.pop_front()?;
         let answer = move |reply| pb::PipelineReply { id, reply: Some(reply) };
-        let Some(call) = call else {
+        let Some(mut call) = call else {
             let failure = Failure::field("call", "one of the calls of sojourn.session.v1.PipelineCall");
-            return Some(answer(pb::pipeline_reply::Reply::Error(failure.into_error())));
+            return Some(answer(convert::error(failure)));
         };
-        if let Some(refusal) = self.handler.refusal(&self.caller, &call) {
-            return Some(answer(refusal));
-        }
-        let span = self.handler.span(&call, &traceparent);
-        let (handler, replies) = (&self.handler, &mut self.replies);
-        if span.in_scope(|| replies.answer_now(handler, id, &call)) {
-            return None;
-        }
+        let handler = &self.handler;
+        let (method, namespace) = convert::take_scope(&mut call);
+        let permit = match handler.service.permit(&self.caller, method, &namespace) {
+            Ok(permit) => permit,
+            Err(failure) => return Some(answer(convert::error(failure))),
+        };
+        let span = handler.span(method, &traceparent);
+        let show = |record: LiveRecord<'_>, token: &[u8], key: &Key| {
+            self.replies.push_read(id, record, token, key, handler.replica_id())
+        };
+        let pending = match span.in_scope(|| handler.start(&permit, call, self.origin, show)) {
+            Started::Read(()) => return None,
+            Started::Replied(reply) => return Some(answer(reply)),
+            Started::Waiting(pending) => pending,
+        };
         let timeout = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms.into()));
-        let (handler, hop, caller) = (self.handler.clone(), self.hop, self.caller.clone());
+        let handler = Arc::clone(handler);
+        let permit = permit.into_owned();
         let mut running: BoxFuture<'static, pb::PipelineReply> =
-            Box::pin(
-                async move { answer(handler.call_of(&caller, call, timeout, hop).instrument(span).await) },
-            );
+            Box::pin(async move { answer(handler.finish(&permit, pending, timeout).instrument(span).await) });
         match running.as_mut().poll(cx) {
             Poll::Ready(reply) => Some(reply),
             Poll::Pending => {

@@ -2,22 +2,67 @@
 
 use std::sync::Arc;
 
-use crate::coordinator::{Coordinator, Deadline, Target, Terms};
-use crate::directory::period::PERIOD_MS;
-use crate::directory::{Entry, OnSessionsMax, Principal};
-use crate::engine::{Changes, Command, Committed, Create, Update};
-use crate::session::{AuthBlock, Key, SecretHash};
+use super::Scope;
+use crate::coordinator::validity::ended_by_principal;
+use crate::coordinator::write::{Plan, login_of};
+use crate::coordinator::{Coordinator, Deadline, Target, Terms, check_principal};
+use crate::directory::period::{PERIOD_MS, Place};
+use crate::directory::{Ended, Entry, OnSessionsMax, Principal};
+use crate::engine::{Changes, Command, Committed, Create, ExecuteOptions, Update};
+use crate::session::{Key, SecretHash, VersionVector};
 use crate::status::{Failure, Reason};
 
 /// Longest name of a device, in bytes.
 const DEVICE_BYTES_MAX: usize = 128;
 
 /// A login that is about to be written.
-pub(in crate::coordinator) struct Login<'a> {
-    pub(in crate::coordinator) namespace: &'a str,
-    pub(in crate::coordinator) target: Target,
-    pub(in crate::coordinator) device: &'a str,
-    pub(in crate::coordinator) deadline_ms: u64,
+pub struct Login {
+    namespace: String,
+    target: Target,
+    device: String,
+    /// The session's absolute deadline, in milliseconds since the Unix epoch.
+    deadline_ms: u64,
+    command: Command,
+    options: ExecuteOptions,
+}
+
+impl Login {
+    pub(in crate::coordinator) fn new(namespace: &str, plan: &Plan<'_>) -> Box<Self> {
+        Box::new(Self {
+            namespace: namespace.to_owned(),
+            target: plan.target,
+            device: plan.device.to_owned(),
+            deadline_ms: plan.before.deadline_ms,
+            command: Command::clone(&plan.command),
+            options: plan.terms.execute_options(plan.target),
+        })
+    }
+}
+
+/// A session in its principal's list.
+pub struct Listing {
+    namespace: String,
+    principal: String,
+    key: Key,
+}
+
+impl Listing {
+    pub(in crate::coordinator) fn new(namespace: &str, principal: &str, key: Key) -> Box<Self> {
+        Box::new(Self { namespace: namespace.to_owned(), principal: principal.to_owned(), key })
+    }
+}
+
+/// The change of a principal that permanently ends its sessions above the limit.
+pub struct Eviction {
+    namespace: String,
+    principal: String,
+    changes: Changes,
+}
+
+impl Eviction {
+    pub(in crate::coordinator) fn new(place: Place<'_>, changes: Changes) -> Self {
+        Self { namespace: place.namespace.to_owned(), principal: place.principal.to_owned(), changes }
+    }
 }
 
 pub(in crate::coordinator) fn check_device(device: &str) -> Result<(), Failure> {
@@ -29,29 +74,65 @@ pub(in crate::coordinator) fn check_device(device: &str) -> Result<(), Failure> 
 }
 
 impl Coordinator {
-    /// Prepares a login: what it must remember, and its line in the principal's list.
-    /// The line comes first, so that no session is live that the list does not have.
+    /// The whole principal, from disk if necessary.
+    pub(super) async fn load_principal(
+        &self,
+        namespace: &str,
+        name: &str,
+        now_ms: u64,
+    ) -> Result<Arc<Principal>, Failure> {
+        let place = self.records.place(namespace, name);
+        let principal =
+            self.load(|progress| self.records.principal(place, Scope::Whole, now_ms, &progress.loaded));
+        Ok(principal.await?.unwrap_or_default())
+    }
+
+    /// Adds a login to its principal's list, and returns the principal's logouts that it has seen.
     ///
     /// # Errors
-    /// The principal has as many sessions as the policy allows.
+    /// The engine would reject the write, or the principal has as many sessions as the policy allows.
     pub(in crate::coordinator) async fn begin_login(
         &self,
-        login: &Login<'_>,
-        auth: &mut AuthBlock,
+        login: &Login,
         deadline: Deadline,
-    ) -> Result<(), Failure> {
-        if auth.principal.is_empty() {
-            return Ok(());
+    ) -> Result<VersionVector, Failure> {
+        let name = login_of(&login.command).unwrap_or_default();
+        if !name.is_empty() {
+            // With a name that no other request accepts, a global logout would be impossible.
+            check_principal(name)?;
         }
+        let policy = self.load_policy(&login.namespace).await?;
+        // A login may evict the principal's oldest session, so one that will be rejected is rejected first.
+        if policy.sessions_max() > 0
+            && let Err(error) = self.engine.check(login.target.key, &login.command, &login.options).await
+        {
+            return Err(self.refusal(login.target, error).await);
+        }
+        let listing = Listing::new(&login.namespace, name, login.target.key);
+        self.list_login(&listing, &login.device, login.deadline_ms, deadline).await
+    }
+
+    /// The part of [`Self::begin_login`] that writes the list. `deadline_ms` is the session's absolute deadline.
+    pub(in crate::coordinator) async fn list_login(
+        &self,
+        listing: &Listing,
+        device: &str,
+        deadline_ms: u64,
+        deadline: Deadline,
+    ) -> Result<VersionVector, Failure> {
+        let Listing { namespace, principal: name, key } = listing;
+        if name.is_empty() {
+            return Ok(VersionVector::new());
+        }
+        let policy = self.load_policy(namespace).await?;
         let now_ms = self.engine.trusted_wall_ms()?;
-        let policy = self.records.policy(login.namespace).await?;
-        let principal = self.records.principal(login.namespace, &auth.principal, now_ms).await?;
-        auth.epoch_seen = principal.epoch();
-        let (key, sessions_max) = (login.target.key, policy.sessions_max());
+        let principal = self.load_principal(namespace, name, now_ms).await?;
+        let key = *key;
+        let sessions_max = policy.sessions_max();
         let (own, others): (Vec<&Entry>, Vec<&Entry>) =
             principal.newest_first(now_ms).partition(|entry| entry.key == key);
         let excess = if sessions_max > 0 { (others.len() + 1).saturating_sub(sessions_max) } else { 0 };
-        let over = self.over(&principal, &auth.principal, &others, excess, now_ms, deadline).await;
+        let over = self.over(&principal, name, &others, excess, now_ms, deadline).await;
         if policy.on_sessions_max() == OnSessionsMax::Refuse && over.len() < excess {
             let message = "the principal has as many sessions as the policy of the namespace allows";
             let failure = Failure::new(Reason::TooManySessions, message);
@@ -59,24 +140,24 @@ impl Coordinator {
         }
         // A step-up that does not name the device is made on the one that the session has.
         let device = match own.first() {
-            Some(before) if login.device.is_empty() => before.device.clone(),
-            _ => login.device.into(),
+            Some(before) if device.is_empty() => before.device.clone(),
+            _ => device.into(),
         };
-        let (deadline_ms, region) = (login.deadline_ms, self.router.region().into());
+        let region = self.router.region().into();
         let entry = Entry { login_ms: now_ms, key, deadline_ms, region, device };
         let changes = principal.login(&entry, sessions_max, &over, now_ms);
-        self.list(login.namespace, &auth.principal, changes, deadline).await
+        self.list(namespace, name, changes, deadline).await?;
+        Ok(principal.epoch())
     }
 
     /// Carries the line of a session over into its principal's record of the current period.
     pub(in crate::coordinator) async fn list_again(
         &self,
-        namespace: &str,
-        name: &str,
-        key: &Key,
+        listing: &Listing,
         deadline: Deadline,
     ) -> Result<(), Failure> {
-        let principal = self.records.principal(namespace, name, self.engine.trusted_wall_ms()?).await?;
+        let Listing { namespace, principal: name, key } = listing;
+        let principal = self.load_principal(namespace, name, self.engine.trusted_wall_ms()?).await?;
         let Some(changes) = principal.list_again(key) else { return Ok(()) };
         self.list(namespace, name, changes, deadline).await
     }
@@ -112,23 +193,20 @@ impl Coordinator {
         }
     }
 
-    /// Takes a session out of its principal's list. It is over all the same if this fails.
-    pub(in crate::coordinator) async fn forget(
-        &self,
-        namespace: &str,
-        auth: &AuthBlock,
-        key: &Key,
-        deadline: Deadline,
-    ) {
-        if auth.principal.is_empty() {
-            return;
-        }
+    /// Writes an eviction, and returns the error for the request that found its session evicted.
+    pub(in crate::coordinator) async fn evict(&self, eviction: Eviction) -> Failure {
+        self.settle(&eviction.namespace, &eviction.principal, eviction.changes).await;
+        ended_by_principal(&Ended::BySessionsMax)
+    }
+
+    /// Removes a session from its principal's list. A failure does not make the session valid again.
+    pub(in crate::coordinator) async fn unlist(&self, listing: &Listing, deadline: Deadline) {
+        let Listing { namespace, principal: name, key } = listing;
         let Ok(now_ms) = self.engine.trusted_wall_ms() else { return };
-        let Ok(principal) = self.records.principal(namespace, &auth.principal, now_ms).await else { return };
-        let Ok(policy) = self.records.policy(namespace).await else { return };
+        let Ok(principal) = self.load_principal(namespace, name, now_ms).await else { return };
+        let Ok(policy) = self.load_policy(namespace).await else { return };
         let Some(changes) = principal.forget(key, policy.sessions_max(), now_ms) else { return };
-        let terms = Terms::default();
-        let forgotten = self.change_principal(namespace, &auth.principal, changes, terms, deadline).await;
+        let forgotten = self.change_principal(namespace, name, changes, Terms::default(), deadline).await;
         if let Err(failure) = forgotten {
             tracing::debug!(reason = failure.reason().as_str(), "a session that has ended is still listed");
         }

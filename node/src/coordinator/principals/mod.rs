@@ -5,9 +5,7 @@ mod login;
 mod records;
 mod sessions;
 mod sessions_max;
-mod standing;
 
-pub(super) use login::{Login, check_device};
-pub(super) use records::{PolicyInForce, Records};
+pub(super) use login::{Eviction, Listing, Login, check_device};
+pub(super) use records::{PolicyInForce, Records, Scope};
 pub use sessions::{ListedSession, PrincipalName};
-pub(crate) use standing::Facts;

@@ -8,9 +8,11 @@ use bytes::Bytes;
 use parking_lot::RwLock;
 
 use super::cache::Cache;
+use crate::coordinator::progress::Loaded;
+use crate::coordinator::{Attempt, Wait};
 use crate::directory::period::Place;
 use crate::directory::{Policy, Principal};
-use crate::engine::{Engine, EngineError, StepError};
+use crate::engine::{Engine, EngineError, Record, StepError};
 use crate::replication::Lookups;
 use crate::session::epoch::ends_any;
 use crate::session::{DecodeError, DecodeLimits, Key, SecretHash, Session, SessionLimits};
@@ -44,6 +46,15 @@ pub(in crate::coordinator) struct PolicyInForce {
     revision: u64,
 }
 
+/// How much of a principal a caller needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::coordinator) enum Scope {
+    /// All of it, including its list of sessions.
+    Whole,
+    /// Only the records that end sessions. Most principals have none, which a filter shows without a disk read.
+    Logouts,
+}
+
 impl Records {
     pub(in crate::coordinator) fn new(
         engine: Arc<Engine>,
@@ -64,96 +75,71 @@ impl Records {
         Policy::key(&self.secret, namespace)
     }
 
-    /// The records of a principal that decide whether its sessions may be used. Without a limit of its sessions only what
-    /// has ended matters, and most principals have ended nothing.
-    pub(in crate::coordinator) fn deciding<'a>(
-        &'a self,
-        place: Place<'a>,
-        sessions_max: usize,
-        now_ms: u64,
-    ) -> impl Iterator<Item = Key> {
-        let filter = self.engine.global_filter();
-        place.keys(now_ms).filter(move |key| sessions_max > 0 || filter.may_end_sessions(key))
-    }
-
-    /// A principal, if that needs no disk; `Ok(None)` if nothing of it decides about its sessions.
-    pub(in crate::coordinator) fn principal_now(
+    /// A principal; `None` if it has no record within the scope.
+    pub(in crate::coordinator) fn principal(
         &self,
-        namespace: &str,
-        principal: &str,
-        sessions_max: usize,
+        place: Place<'_>,
+        scope: Scope,
         now_ms: u64,
-    ) -> Option<Result<Option<Arc<Principal>>, DecodeError>> {
+        loaded: &Loaded,
+    ) -> Attempt<Option<Arc<Principal>>> {
+        let filter = self.engine.global_filter();
         let mut known = Vec::new();
-        for key in self.deciding(self.place(namespace, principal), sessions_max, now_ms) {
-            let Some(state) = self.engine.state_now(key)? else { continue };
-            if sessions_max == 0 && matches!(ends_any(&state, &DecodeLimits::default()), Ok(false)) {
+        for key in place.keys(now_ms).filter(|key| scope == Scope::Whole || filter.may_end_sessions(key)) {
+            let state =
+                self.engine.state_now(key).map_or_else(|| loaded.copy_of_state(key, Wait::Directory), Ok);
+            let Some(state) = state? else { continue };
+            if scope == Scope::Logouts && matches!(ends_any(&state, &DecodeLimits::default()), Ok(false)) {
                 continue;
             }
-            match self.read_principal(key, &state) {
-                Ok(principal) => known.push(principal),
-                Err(error) => return Some(Err(error)),
-            }
+            known.push(self.read_principal(key, &state)?);
         }
-        Some(Ok((!known.is_empty()).then(|| joined(known))))
+        Ok(match known.len() {
+            0 | 1 => known.pop(),
+            _ => Some(Arc::new(Principal::joined(known.iter().map(|principal| &**principal)))),
+        })
     }
 
-    /// A principal.
-    pub(in crate::coordinator) async fn principal(
+    /// A namespace's policy.
+    pub(in crate::coordinator) fn policy(
         &self,
         namespace: &str,
-        principal: &str,
-        now_ms: u64,
-    ) -> Result<Arc<Principal>, Failure> {
-        let mut known = Vec::new();
-        for key in self.place(namespace, principal).relevant(now_ms) {
-            if let Some(state) = self.state(key).await? {
-                known.push(self.read_principal(key, &state)?);
-            }
-        }
-        Ok(joined(known))
-    }
-
-    /// A namespace's policy, if that needs no disk.
-    pub(in crate::coordinator) fn policy_now(
-        &self,
-        namespace: &str,
-    ) -> Option<Result<Arc<PolicyInForce>, DecodeError>> {
+        loaded: &Loaded,
+    ) -> Attempt<Arc<PolicyInForce>> {
         let filter = self.engine.global_filter();
         let is_current = |known: &&Arc<PolicyInForce>| filter.revision(&known.key) == known.revision;
         if let Some(known) = self.namespaces.read().get(namespace).filter(is_current) {
-            return Some(Ok(Arc::clone(known)));
+            return Ok(Arc::clone(known));
         }
         let key = self.policy_key(namespace);
         // Before the record is read, so that the next call sees a change that comes meanwhile.
         let revision = filter.revision(&key);
-        let state = self.engine.state_now(key)?;
-        let policy = state.map_or_else(|| Ok(Arc::default()), |state| self.read_policy(key, &state));
-        Some(policy.map(|policy| {
-            let limits = policy.limits(&self.limits).into();
-            let in_force = Arc::new(PolicyInForce { policy, limits, key, revision });
-            let mut known = self.namespaces.write();
-            if known.len() >= NAMESPACES_MAX {
-                known.clear();
-            }
-            known.insert(namespace.to_owned(), Arc::clone(&in_force));
-            in_force
-        }))
+        let Some(state) = self.engine.state_now(key) else {
+            // The request's copy may be older than the revision, so it is not cached.
+            return Ok(self.in_force(key, revision, loaded.copy_of_state(key, Wait::Directory)?)?);
+        };
+        let in_force = self.in_force(key, revision, state)?;
+        let mut known = self.namespaces.write();
+        if known.len() >= NAMESPACES_MAX {
+            known.clear();
+        }
+        known.insert(namespace.to_owned(), Arc::clone(&in_force));
+        Ok(in_force)
     }
 
-    /// A namespace's policy.
-    pub(in crate::coordinator) async fn policy(&self, namespace: &str) -> Result<Arc<Policy>, Failure> {
-        if let Some(in_force) = self.policy_now(namespace) {
-            return Ok(Arc::clone(&in_force?.policy));
-        }
-        let key = self.policy_key(namespace);
-        match self.state(key).await? {
-            Some(state) => Ok(self.read_policy(key, &state)?),
-            None => Ok(Arc::default()),
-        }
+    fn in_force(
+        &self,
+        key: Key,
+        revision: u64,
+        state: Option<Bytes>,
+    ) -> Result<Arc<PolicyInForce>, DecodeError> {
+        let policy = state.map_or_else(|| Ok(Arc::default()), |state| self.read_policy(key, &state))?;
+        let limits = policy.limits(&self.limits).into();
+        Ok(Arc::new(PolicyInForce { policy, limits, key, revision }))
     }
 
-    async fn state(&self, key: Key) -> Result<Option<Bytes>, Failure> {
+    /// Reads a record from disk, or from another replica if the disk has lost it.
+    pub(in crate::coordinator) async fn load(&self, key: Key) -> Result<Option<Record>, Failure> {
         let is_lost = |read: &Result<_, _>| matches!(read, Err(EngineError::Refused(StepError::Partial)));
         let mut read = self.engine.read(key).await;
         if is_lost(&read) {
@@ -162,7 +148,7 @@ impl Records {
             self.lookups.complete((key, SecretHash::FIRST), FETCH_MAX, is_still_lost).await;
             read = self.engine.read(key).await;
         }
-        Ok(read?.map(|record| record.state))
+        Ok(read?)
     }
 
     fn read_principal(&self, key: Key, state: &Bytes) -> Result<Arc<Principal>, DecodeError> {
@@ -173,13 +159,5 @@ impl Records {
     fn read_policy(&self, key: Key, state: &Bytes) -> Result<Arc<Policy>, DecodeError> {
         let read = || Session::decode(state, &DecodeLimits::default()).map(|record| Policy::of(&record));
         self.policies.get(key, state, read)
-    }
-}
-
-fn joined(mut known: Vec<Arc<Principal>>) -> Arc<Principal> {
-    match known.len() {
-        0 => Arc::default(),
-        1 => known.remove(0),
-        _ => Arc::new(Principal::joined(known.iter().map(|principal| &**principal))),
     }
 }

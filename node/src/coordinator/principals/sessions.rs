@@ -55,8 +55,8 @@ impl Coordinator {
     ) -> Result<Vec<ListedSession>, Failure> {
         of.check()?;
         let now_ms = self.engine.trusted_wall_ms()?;
-        let principal = self.records.principal(of.namespace, of.principal, now_ms).await?;
-        let sessions_max = self.records.policy(of.namespace).await?.sessions_max();
+        let principal = self.load_principal(of.namespace, of.principal, now_ms).await?;
+        let sessions_max = self.load_policy(of.namespace).await?.sessions_max();
         let ended = principal.settle(sessions_max, now_ms);
         if !ended.change_sets.is_empty() {
             self.settle(of.namespace, of.principal, ended).await;
@@ -97,7 +97,7 @@ impl Coordinator {
         (listed.created_at_ms, listed.last_seen_ms) = (view.created().wall_ms(), view.last_seen_ms());
         let auth = view.login()?.filter(|auth| *auth.principal == *of.principal);
         let Some(auth) = auth else { return Ok(None) };
-        let policy = self.records.policy(of.namespace).await?;
+        let policy = self.load_policy(of.namespace).await?;
         if principal.ended(&entry.key, &auth, policy.sessions_max(), now_ms).is_some() {
             return Ok(None);
         }
@@ -145,13 +145,13 @@ impl Coordinator {
         of.check()?;
         check_reason(reason)?;
         let now_ms = self.engine.trusted_wall_ms()?;
-        let mut principal = self.records.principal(of.namespace, of.principal, now_ms).await?;
+        let mut principal = self.load_principal(of.namespace, of.principal, now_ms).await?;
         if !principal.lists(&key, now_ms) {
             self.find_login(of, &key, now_ms, deadline).await?;
             let now_ms = self.engine.trusted_wall_ms()?;
-            principal = self.records.principal(of.namespace, of.principal, now_ms).await?;
+            principal = self.load_principal(of.namespace, of.principal, now_ms).await?;
         }
-        let policy = self.records.policy(of.namespace).await?;
+        let policy = self.load_policy(of.namespace).await?;
         let changes = principal.end(&key, reason, policy.sessions_max(), now_ms);
         self.end(of, changes, options, wait, deadline).await
     }
@@ -171,7 +171,7 @@ impl Coordinator {
         let (record, _) = self.records.place(of.namespace, of.principal).current(now_ms);
         let is_unlisted = || async {
             let trusted_ms = self.engine.trusted_wall_ms().ok()?;
-            let principal = self.records.principal(of.namespace, of.principal, trusted_ms).await.ok()?;
+            let principal = self.load_principal(of.namespace, of.principal, trusted_ms).await.ok()?;
             (!principal.lists(session, now_ms)).then(Doubt::default)
         };
         // Each login is looked for by itself, though all are in one record.
@@ -195,7 +195,7 @@ impl Coordinator {
         let logout = self.env.rng.with(|rng| rng.random());
         let now_ms = self.engine.trusted_wall_ms()?;
         // One whose list cannot be read now is logged out none the less.
-        let principal = self.records.principal(of.namespace, of.principal, now_ms).await.unwrap_or_default();
+        let principal = self.load_principal(of.namespace, of.principal, now_ms).await.unwrap_or_default();
         let changes = principal.log_out_everywhere(logout, kept.as_ref());
         self.end(of, changes, options, wait, deadline).await
     }

@@ -57,13 +57,6 @@ impl Engine {
         }
     }
 
-    /// Looks at the record of a session in memory without taking a reference to it. `inspect` runs under the partition's
-    /// lock, and may read the global partition: nobody waits for another partition while holding the lock of that one.
-    pub(crate) fn inspect_now<T>(&self, key: Key, inspect: impl FnOnce(&Bytes) -> Option<T>) -> Option<T> {
-        let (_, cell) = self.shared.cell_of(&key).ok()?;
-        inspect(cell.state.lock().cached(&key)?)
-    }
-
     /// Calls `inspect` with a record, or with `None` if the key has none, without taking a reference to it. Returns `None`
     /// if the store must be read first. `inspect` runs under the partition's lock and may read the global partition:
     /// nobody waits for another partition while holding the lock of that one.

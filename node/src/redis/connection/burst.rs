@@ -15,7 +15,7 @@ use crate::redis::error::Answer;
 use crate::redis::keyspace::Transaction;
 use crate::redis::protocol::{Reader, Reply, Version};
 use crate::service::Permit;
-use crate::service::keys::{Attempt, Batch, PREFETCH_CALLS, Wait};
+use crate::service::keys::{Batch, PREFETCH_CALLS, Stop, Wait};
 use crate::session::Key;
 
 /// What a connection does after a burst.
@@ -146,9 +146,9 @@ fn attempt(
                 },
             );
             match attempted {
-                Attempt::Done(Ok(())) => client.report(planner.effects),
-                Attempt::Done(Err(failure)) => outcome = Err(failure.into()),
-                Attempt::Wait(wait) => {
+                Ok(()) => client.report(planner.effects),
+                Err(Stop::Failed(failure)) => outcome = Err(failure.into()),
+                Err(Stop::Wait(wait)) => {
                     pipeline.tail.truncate(start);
                     return spawn(
                         client,

@@ -12,24 +12,16 @@ use tokio::sync::SemaphorePermit;
 use super::write::{Applied, method_of};
 use super::{Context, KeyAccess, KeyLimits, KeyStatus, Keys, Opened, Unacknowledged};
 use crate::access::Role;
-use crate::coordinator::KeyPolicy;
+use crate::coordinator::{Attempt, KeyPolicy, Stop};
 use crate::directory::period;
 use crate::engine::{Command, KeyAction, KeyWrite};
 use crate::replication::{Consistency, RegionView};
 use crate::service::Permit;
 use crate::session::{Key, SessionView};
-use crate::status::Failure;
 use crate::telemetry::Method;
 
-/// The outcome of an attempt.
-pub(crate) enum Attempt {
-    /// The request has run. Its response must not be sent before its writes are acknowledged.
-    Done(Result<(), Failure>),
-    /// Nothing has changed, whether or not the function was called. [`Keys::execute`] does the waiting.
-    Wait(Wait),
-}
-
-/// What a request must wait for.
+/// What a request must wait for. Nothing has changed, whether or not its function was called. [`Keys::execute`] does the
+/// waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wait {
     /// The key's owner, or a lease.
@@ -105,6 +97,7 @@ impl Batch<'_> {
     }
 
     /// Calls `run` with a key, and applies the write that it returns. `run` is called under the partition's lock.
+    /// The response must not be sent before the writes are acknowledged.
     pub(crate) fn attempt(
         &mut self,
         permit: &Permit<'_>,
@@ -112,22 +105,15 @@ impl Batch<'_> {
         access: KeyAccess,
         unacknowledged: &mut Unacknowledged,
         run: impl FnOnce(Opened<'_>, &Context<'_>) -> Option<KeyWrite>,
-    ) -> Attempt {
+    ) -> Attempt<(), Wait> {
         debug_assert_eq!(permit.namespace(), self.context.namespace);
-        if let Err(failure) = permit.require(if access.writes { Role::App } else { Role::Read }) {
-            return Attempt::Done(Err(failure));
-        }
-        let attempted = match access.writes {
-            true => self.write(permit, key, access, unacknowledged, run),
-            false => self.read(key, access, run),
+        permit.require(if access.writes { Role::App } else { Role::Read })?;
+        let method = match access.writes {
+            true => self.write(permit, key, access, unacknowledged, run)?,
+            false => self.read(key, access, run)?,
         };
-        match attempted {
-            Ok(method) => {
-                self.counts[METHODS.iter().position(|known| *known == method).unwrap_or(0)] += 1;
-                Attempt::Done(Ok(()))
-            }
-            Err(unfinished) => unfinished,
-        }
+        self.counts[METHODS.iter().position(|known| *known == method).unwrap_or(0)] += 1;
+        Ok(())
     }
 
     fn read(
@@ -135,9 +121,9 @@ impl Batch<'_> {
         key: Key,
         access: KeyAccess,
         run: impl FnOnce(Opened<'_>, &Context<'_>) -> Option<KeyWrite>,
-    ) -> Result<Method, Attempt> {
+    ) -> Attempt<Method, Wait> {
         if !self.region.may_read(self.keys.coordinator.engine.partition(&key), self.began) {
-            return Err(Attempt::Wait(Wait::Owner));
+            return Err(Stop::Wait(Wait::Owner));
         }
         self.inspect(key, access, |opened| drop(run(opened, &self.context)))?;
         Ok(Method::Get)
@@ -150,20 +136,19 @@ impl Batch<'_> {
         access: KeyAccess,
         unacknowledged: &mut Unacknowledged,
         run: impl FnOnce(Opened<'_>, &Context<'_>) -> Option<KeyWrite>,
-    ) -> Result<Method, Attempt> {
+    ) -> Attempt<Method, Wait> {
         let keys = self.keys;
-        let failed = |failure| Attempt::Done(Err(failure));
         if !self.region.may_write(keys.coordinator.engine.partition(&key), self.now) {
-            return Err(Attempt::Wait(Wait::Owner));
+            return Err(Stop::Wait(Wait::Owner));
         }
         if !keys.has_generations() {
-            return Err(Attempt::Wait(Wait::Format));
+            return Err(Stop::Wait(Wait::Format));
         }
         if self.context.now_ms < self.policy.settings().ended_before_ms {
-            return Err(Attempt::Wait(Wait::Flush));
+            return Err(Stop::Wait(Wait::Flush));
         }
         if self.in_flight.is_none() {
-            self.in_flight = Some(keys.coordinator.enter().map_err(failed)?);
+            self.in_flight = Some(keys.coordinator.enter()?);
         }
         let decide = |opened: Opened<'_>| {
             let listed = opened.live.as_ref().filter(|live| !live.principal.is_empty());
@@ -175,7 +160,7 @@ impl Batch<'_> {
                 let ends_login = has_principal && !matches!(write.action, KeyAction::Change);
                 write.changes.set_auth.is_some() || ends_login || is_listing_due
             });
-            if changes_list { Err(Attempt::Wait(Wait::Principal)) } else { Ok(write) }
+            if changes_list { Err(Stop::Wait(Wait::Principal)) } else { Ok(write) }
         };
         let write = || {
             let Some(write) = self.inspect(key, access, decide)?? else {
@@ -183,57 +168,50 @@ impl Batch<'_> {
                 return Ok(Method::Get);
             };
             let method = method_of(&write);
-            let entry = keys.authorize(permit, key, &write).map_err(failed)?;
+            let entry = keys.authorize(permit, key, &write)?;
             let applied = keys.apply(key, &Command::Key(write), &self.policy, unacknowledged);
             let failure = match applied {
                 Ok(Applied::Done) => None,
-                Ok(Applied::Unprepared) => return Err(Attempt::Wait(Wait::Disk)),
-                Ok(Applied::Superseded) => return Err(Attempt::Wait(Wait::Replicas)),
+                Ok(Applied::Unprepared) => return Err(Stop::Wait(Wait::Disk)),
+                Ok(Applied::Superseded) => return Err(Stop::Wait(Wait::Replicas)),
                 Err(failure) => Some(failure),
             };
             permit.caller().ended(entry, failure.as_ref().map(|failure| failure.reason().as_str()));
-            failure.map_or(Ok(method), |failure| Err(failed(failure)))
+            failure.map_or(Ok(method), |failure| Err(Stop::Failed(failure)))
         };
-        let method = keys.locks.if_unlocked(key, write).ok_or(Attempt::Wait(Wait::Lock))??;
+        let method = keys.locks.if_unlocked(key, write).ok_or(Stop::Wait(Wait::Lock))??;
         self.now = keys.now();
         unacknowledged.check_ownership(&self.region, self.now);
         Ok(method)
     }
 
     #[inline]
-    fn inspect<T>(
-        &self,
-        key: Key,
-        access: KeyAccess,
-        run: impl FnOnce(Opened<'_>) -> T,
-    ) -> Result<T, Attempt> {
+    fn inspect<T>(&self, key: Key, access: KeyAccess, run: impl FnOnce(Opened<'_>) -> T) -> Attempt<T, Wait> {
         let coordinator = &self.keys.coordinator;
         if access.looks_up && self.policy.read_level() != Consistency::LocalOne {
-            return Err(Attempt::Wait(Wait::Replicas));
+            return Err(Stop::Wait(Wait::Replicas));
         }
         let open = |record: Option<&Bytes>| {
             let opened = match record {
                 None if access.looks_up && self.region.has_other_regions() => {
-                    return Err(Attempt::Wait(Wait::Replicas));
+                    return Err(Stop::Wait(Wait::Replicas));
                 }
-                None if !self.keys.previous_id_secrets.is_empty() => return Err(Attempt::Wait(Wait::Format)),
+                None if !self.keys.previous_id_secrets.is_empty() => return Err(Stop::Wait(Wait::Format)),
                 None => Opened::unknown(),
                 Some(record) => {
-                    let view = SessionView::open(record, &coordinator.decode_limits);
-                    let mut view = view.map_err(|error| Attempt::Done(Err(error.into())))?;
+                    let mut view = SessionView::open(record, &coordinator.decode_limits)?;
                     let judged = coordinator.try_judge_key(key, &mut view, &self.policy, self.context.now_ms);
-                    let judged = judged.ok_or(Attempt::Wait(Wait::Disk))?;
-                    let (status, principal) = judged.map_err(|failure| Attempt::Done(Err(failure)))?;
+                    let (status, principal) = judged.map_err(|stop| stop.map_wait(|_| Wait::Disk))?;
                     Opened::new(record, view, status, principal)
                 }
             };
             match opened.status {
-                KeyStatus::Partial => Err(Attempt::Wait(Wait::Replicas)),
-                _ if opened.may_have_later_life() => Err(Attempt::Wait(Wait::Format)),
+                KeyStatus::Partial => Err(Stop::Wait(Wait::Replicas)),
+                _ if opened.may_have_later_life() => Err(Stop::Wait(Wait::Format)),
                 _ => Ok(run(opened)),
             }
         };
-        coordinator.engine.try_inspect(key, open).unwrap_or(Err(Attempt::Wait(Wait::Disk)))
+        coordinator.engine.try_inspect(key, open).unwrap_or(Err(Stop::Wait(Wait::Disk)))
     }
 }
 

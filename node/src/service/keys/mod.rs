@@ -32,7 +32,7 @@ mod write;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-pub(crate) use attempt::{Attempt, Batch, Wait};
+pub(crate) use attempt::{Batch, Wait};
 pub(crate) use census::KeyCount;
 pub(crate) use limits::KeyLimits;
 pub(crate) use record::{Context, KEY, LiveKey, MEMBERS, Opened, SET, VALUE};
@@ -49,7 +49,7 @@ use crate::session::{Key, SessionLimits};
 use crate::status::{Failure, Reason};
 use crate::telemetry::Counters;
 
-pub(crate) use crate::coordinator::KeyStatus;
+pub(crate) use crate::coordinator::{KeyStatus, Stop};
 pub(crate) use crate::engine::PREFETCH_CALLS;
 
 /// How a request uses its keys.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use sojourn_node::coordinator::{ReadOptions, Target, WriteOptions};
+use sojourn_node::coordinator::{Operation, ReadOptions, Target, WriteOptions};
 use sojourn_node::engine::Changes;
 use sojourn_node::env::Rng;
 use sojourn_node::replication::Consistency;
@@ -100,5 +100,5 @@ impl World {
 }
 
 fn read(level: Consistency) -> Call {
-    Call::Read(ReadOptions { consistency: Some(level), ..ReadOptions::default() })
+    Call::Session(Operation::Read(ReadOptions { consistency: Some(level), ..ReadOptions::default() }))
 }

@@ -2,13 +2,12 @@
 
 use bytes::Bytes;
 use sojourn_node::coordinator::{
-    CausalToken, CreateSession, ReadOptions, RevokeSession, RotateSession, SessionChanges, Target,
+    CausalToken, CreateSession, Operation, ReadOptions, RevokeSession, RotateSession, SessionChanges, Target,
     TouchSession, UpdateSession, WriteOptions,
 };
-use sojourn_node::engine::{Changes, SetChange};
+use sojourn_node::engine::{Changes, SetChange, Update};
 use sojourn_node::session::{AuthBlock, Partition, Value, ValueKind, VersionVector};
 
-use super::NAMESPACE;
 use super::id::secret_of;
 use crate::plan::{Action, BORN, SessionId, Shape, value_of};
 use crate::record::IdName;
@@ -25,19 +24,14 @@ pub(in crate::core_level) struct Request {
 /// What is asked of the coordinator.
 #[derive(Clone)]
 pub(in crate::core_level) enum Call {
-    Read(ReadOptions),
-    Create(CreateSession),
-    Update(UpdateSession),
-    Touch(TouchSession),
-    Rotate(RotateSession),
-    Revoke(RevokeSession),
+    Session(Operation),
     LogOutEverywhere { principal: String, options: WriteOptions },
     EndNamespace(WriteOptions),
 }
 
 impl Request {
     pub(super) fn is_write(&self) -> bool {
-        !matches!(self.call, Call::Read(_))
+        !matches!(self.call, Call::Session(Operation::Read(_)))
     }
 }
 
@@ -48,31 +42,22 @@ pub(in crate::core_level) fn token(partition: Partition, vector: &VersionVector)
 
 /// A new session that lives for `lasts_ms`.
 pub(in crate::core_level) fn creation(changes: Changes, lasts_ms: u64, options: WriteOptions) -> Call {
-    Call::Create(CreateSession {
-        namespace: NAMESPACE.into(),
+    Call::Session(Operation::Create(CreateSession {
         idle_timeout_ms: lasts_ms,
         absolute_timeout_ms: lasts_ms,
         changes: changed(changes),
         options,
         ..CreateSession::default()
-    })
+    }))
 }
 
 /// The call of a planned operation.
 pub(super) fn planned(action: Action, operation: usize, shape: &Shape, options: WriteOptions) -> Call {
-    let namespace = || NAMESPACE.to_owned();
     let update = |changes| {
-        let (namespace, options) = (namespace(), options.clone());
-        Call::Update(UpdateSession {
-            namespace,
-            changes: changed(changes),
-            options,
-            ..UpdateSession::default()
-        })
+        Operation::Update(UpdateSession::new(Update { changes, ..Update::default() }, options.clone()))
     };
-    match action {
-        Action::Create => Call::Create(CreateSession {
-            namespace: namespace(),
+    Call::Session(match action {
+        Action::Create => Operation::Create(CreateSession {
             idle_timeout_ms: shape.idle_timeout_ms,
             absolute_timeout_ms: shape.absolute_timeout_ms,
             changes: changed(set(BORN.into(), operation)),
@@ -92,34 +77,31 @@ pub(super) fn planned(action: Action, operation: usize, shape: &Shape, options: 
             let auth = AuthBlock { principal: name_of(principal).into(), level: 1, ..AuthBlock::default() };
             update(Changes { set_auth: Some(auth), ..Changes::default() })
         }
-        Action::Touch => {
-            Call::Touch(TouchSession { namespace: namespace(), options, ..TouchSession::default() })
-        }
-        Action::Rotate { grace_ms } => Call::Rotate(RotateSession {
-            namespace: namespace(),
+        Action::Touch => Operation::Touch(TouchSession { options, ..TouchSession::default() }),
+        Action::Rotate { grace_ms } => Operation::Rotate(RotateSession {
             new_id: secret_of(IdName::Of(operation)),
             grace_ms: Some(grace_ms.into()),
             changes: SessionChanges::default(),
             touch: false,
             return_session: false,
+            end_if_replaced: false,
             options,
         }),
-        Action::Revoke => Call::Revoke(RevokeSession {
-            namespace: namespace(),
+        Action::Revoke => Operation::Revoke(RevokeSession {
             reason: value_of(operation),
             options,
             ..RevokeSession::default()
         }),
         Action::LogOutEverywhere { principal } => {
-            Call::LogOutEverywhere { principal: name_of(principal), options }
+            return Call::LogOutEverywhere { principal: name_of(principal), options };
         }
-        Action::EndNamespace => Call::EndNamespace(options),
-        Action::Read => Call::Read(ReadOptions {
+        Action::EndNamespace => return Call::EndNamespace(options),
+        Action::Read => Operation::Read(ReadOptions {
             consistency: options.consistency,
             causal_token: options.causal_token,
             ..ReadOptions::default()
         }),
-    }
+    })
 }
 
 fn name_of(principal: u8) -> String {

@@ -8,10 +8,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use sojourn_node::coordinator::{
-    CausalToken, Coordinator, Deadline, LiveSession, Place, PrincipalName, ReadAnswer, ReceiptWait,
-    UpdateSession, Written,
+    self, CausalToken, Coordinator, LiveSession, Outcome, Place, PrincipalName, ReadAnswer, ReceiptWait, Stop,
 };
-use sojourn_node::engine::{Command, Durability, Update};
 use sojourn_node::session::{DecodeLimits, Liveness, SessionView, VersionVector};
 use sojourn_node::status::{Failure, Reason};
 
@@ -50,7 +48,7 @@ pub(super) async fn serve(me: &Me, node: &Shared, request: Request, timeout: Dur
         return None;
     }
     let (is_write, revokes) = (request.is_write(), request.revokes);
-    let answered = coordinator.admitted(Some(timeout), |deadline| carry_out(&coordinator, request, deadline));
+    let answered = carry_out(&coordinator, request, Some(timeout));
     let (answer, token) = match answered.await {
         Ok(Done::Read(shown, token)) => (Answer::Read { node: node.node, shown }, token),
         Ok(Done::Written(token)) => (Answer::Acknowledged { node: node.node }, token),
@@ -68,76 +66,55 @@ pub(super) async fn serve(me: &Me, node: &Shared, request: Request, timeout: Dur
     Some(Served { answer, token: named(&token) })
 }
 
-async fn carry_out(coordinator: &Coordinator, request: Request, deadline: Deadline) -> Result<Done, Failure> {
-    let Request { target, call, .. } = request;
-    // As the handler does with calls that memory cannot answer.
-    coordinator.read_ahead(target).await;
-    Ok(match call {
-        Call::Read(options) => {
-            let answer = match coordinator.read_now(NAMESPACE, &options, target) {
-                Some(answer) => answer?,
-                None => coordinator.read(NAMESPACE, &options, target, deadline).await?,
-            };
-            let ReadAnswer { session, causal_token, .. } = answer;
-            Done::Read(Shown::Live(content(session)), causal_token)
-        }
-        Call::Create(create) => {
-            Done::Written(coordinator.create(create, target, deadline).await?.causal_token)
-        }
-        Call::Update(update) => {
-            let command = || {
-                let UpdateSession { changes, touch, idle_timeout_ms, expected, .. } = update.clone();
-                let changes = changes.changes;
-                Some(Command::Update(Update {
-                    changes,
-                    touch,
-                    idle_timeout_ms,
-                    expected,
-                    ..Update::default()
-                }))
-            };
-            let options = (&update.options, Durability::Synced);
-            let written = match coordinator.change_now(NAMESPACE, options, target, command) {
-                Some(written) => synced(coordinator, written).await?,
-                None => coordinator.update(update, target, deadline).await?,
-            };
-            Done::Written(written.causal_token)
-        }
-        Call::Touch(touch) => {
-            let command = || Some(Command::touch(touch.idle_timeout_ms, touch.exact_deadline));
-            let options = (&touch.options, Durability::Synced);
-            let written = match coordinator.change_now(NAMESPACE, options, target, command) {
-                Some(written) => synced(coordinator, written).await?,
-                None => coordinator.touch(touch, target, deadline).await?,
-            };
-            Done::Written(written.causal_token)
-        }
-        Call::Rotate(rotate) => {
-            Done::Written(coordinator.rotate(rotate, target, deadline).await?.causal_token)
-        }
-        Call::Revoke(revoke) => {
-            let revoked = coordinator.revoke(revoke, target, deadline).await?;
-            Done::Revoked(revoked.causal_token, revoked.receipt.token)
+async fn carry_out(
+    coordinator: &Coordinator,
+    request: Request,
+    timeout: Option<Duration>,
+) -> Result<Done, Failure> {
+    let wait = ReceiptWait::default();
+    let receipt = match request.call {
+        Call::Session(operation) => {
+            let call =
+                coordinator::Call { namespace: NAMESPACE, target: request.target, operation: &operation };
+            return run(coordinator, call, timeout).await.map(done);
         }
         Call::LogOutEverywhere { principal, options } => {
             let of = PrincipalName { namespace: NAMESPACE, principal: &principal };
-            let wait = ReceiptWait::default();
-            let receipt = coordinator.end_all_sessions(of, None, options, wait, deadline).await?;
-            Done::Written(receipt.token)
+            let end = |deadline| coordinator.end_all_sessions(of, None, options, wait, deadline);
+            coordinator.admitted(timeout, end).await?
         }
         Call::EndNamespace(options) => {
-            let wait = ReceiptWait::default();
-            Done::Written(coordinator.end_namespace(NAMESPACE, options, wait, deadline).await?.token)
+            let end = |deadline| coordinator.end_namespace(NAMESPACE, options, wait, deadline);
+            coordinator.admitted(timeout, end).await?
         }
-    })
+    };
+    Ok(Done::Written(receipt.token))
 }
 
-/// A write as its caller is told of it: once the disk has it for good, if it must.
-async fn synced(coordinator: &Coordinator, written: Written) -> Result<Written, Failure> {
-    if let Some(block) = written.unsynced {
-        coordinator.synced(block).await?;
+/// The shipped attempt, and the shipped driver if it must wait.
+async fn run(
+    coordinator: &Coordinator,
+    call: coordinator::Call<'_>,
+    timeout: Option<Duration>,
+) -> Result<Outcome, Failure> {
+    let wait = match coordinator.attempt(call, ReadAnswer::of) {
+        Ok(outcome) => return Ok(outcome),
+        Err(Stop::Failed(failure)) => return Err(failure),
+        Err(Stop::Wait(wait)) => wait,
+    };
+    coordinator.admitted(timeout, |deadline| coordinator.resume(call, wait, deadline)).await
+}
+
+fn done(outcome: Outcome) -> Done {
+    match outcome {
+        Outcome::Read(read) => Done::Read(Shown::Live(content(read.session)), read.causal_token),
+        Outcome::Created(written)
+        | Outcome::Updated(written)
+        | Outcome::Touched(written)
+        | Outcome::Rotated(written) => Done::Written(written.causal_token),
+        Outcome::Revoked(revoked) => Done::Revoked(revoked.causal_token, revoked.receipt.token),
+        Outcome::Receipt(receipt) => Done::Written(receipt.token),
     }
-    Ok(written)
 }
 
 /// What a token names.
@@ -192,7 +169,7 @@ fn content(session: LiveSession) -> Content {
         counter,
         members: members.map(text).collect(),
         principal: session.auth.as_ref().map(|auth| auth.principal.to_string()),
-        id: Some(id_of(session.id)),
+        id: session.id.map(id_of),
         absolute_deadline_ms: session.absolute_deadline_ms,
         expires_at_ms: session.expires_at_ms,
     }

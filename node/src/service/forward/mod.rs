@@ -1,45 +1,55 @@
-//! Passing a call on to a node that holds its session.
+//! Forwards a request to a node that stores its session. The wire format is that of the public gRPC interface.
+
+pub(crate) mod decode;
+pub(crate) mod encode;
+mod sealed_ids;
 
 use futures::stream::{FuturesUnordered, StreamExt};
-use sojourn_proto::session::v1::pipeline_call::Call;
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use tracing::Instrument;
 
-use super::handler::{Handler, Hop};
-use super::status::{Failure, Reason};
-use crate::coordinator::Deadline;
+pub(crate) use sealed_ids::IdSeal;
+
+use super::{Origin, Response, Service};
+use crate::coordinator::{Deadline, Operation};
 use crate::session::ReplicaId;
+use crate::status::{Failure, Reason};
 use crate::telemetry::traces;
 
-impl Handler {
-    /// Passes a call on to the first of these replicas that answers. While one is silent the next one is asked,
-    /// too, if the call may be made twice.
+impl Service {
+    /// Returns the response of the first of these replicas that has one. While one is silent, an idempotent request is
+    /// also sent to the next.
     pub(super) async fn forward(
         &self,
-        call: Call,
+        namespace: &str,
+        session_id: &str,
+        operation: &Operation,
         replicas: Vec<ReplicaId>,
+        origin: Origin,
         deadline: Deadline,
-        hop: Hop,
-    ) -> Result<Reply, Failure> {
-        if hop == Hop::Forwarded {
+    ) -> Result<Response, Failure> {
+        if origin == Origin::Peer {
             let message =
                 "the call was passed on by a node with another layout; the layouts are about to agree";
             return Err(Failure::new(Reason::NoReplica, message));
         }
         let pass_on = |replica| {
-            let (mut call, wait) = (call.clone(), deadline.left_to_wait(&*self.coordinator.env.clock));
+            let mut call = encode::call(namespace, session_id, operation);
+            let wait = deadline.left_to_wait(&*self.coordinator.env.clock);
             if self.replication.opens_sealed_ids(replica) {
                 self.id_seal.seal_call(&mut call);
             }
             let passed = self.replication.forward(replica, call, wait);
             async move { (replica, passed.instrument(traces::part("forward")).await) }
         };
-        let (mut refused, mut replicas, mut asked) = (None, replicas.into_iter(), FuturesUnordered::new());
+        let mut refused = None;
+        let mut replicas = replicas.into_iter();
+        let mut asked = FuturesUnordered::new();
         loop {
             let next = replicas.next();
             asked.extend(next.map(pass_on));
             let patience =
-                next.filter(|_| is_idempotent(&call)).map(|replica| self.replication.patience(replica));
+                next.filter(|_| is_idempotent(operation)).map(|replica| self.replication.patience(replica));
             let (replica, outcome) = tokio::select! {
                 answered = asked.next() => match answered {
                     Some(answered) => answered,
@@ -50,13 +60,13 @@ impl Handler {
             match outcome {
                 // It knows another layout than this node, or takes no calls now, and has done nothing.
                 Ok(Reply::Error(error)) if error.reason == Reason::NoReplica.as_str() => {
-                    refused = Some(Reply::Error(error));
+                    refused = Some(Failure::from(error));
                 }
                 Ok(mut reply) => {
                     self.id_seal.open_reply(&mut reply);
-                    return Ok(reply);
+                    return decode::response(reply);
                 }
-                Err(error) if error.is_unsent() || is_idempotent(&call) => {
+                Err(error) if error.is_unsent() || is_idempotent(operation) => {
                     tracing::debug!(%replica, %error, "could not pass a call on");
                 }
                 Err(error) => {
@@ -66,14 +76,14 @@ impl Handler {
             }
         }
         let unreached = || Failure::new(Reason::NoReplica, "no replica of the session could be reached");
-        refused.ok_or_else(unreached)
+        Err(refused.unwrap_or_else(unreached))
     }
 }
 
-/// Whether a call that is made at two replicas does what it does at one.
-fn is_idempotent(call: &Call) -> bool {
-    match call {
-        Call::Get(_) | Call::BatchGet(_) | Call::Receipt(_) | Call::Touch(_) | Call::Revoke(_) => true,
-        Call::Create(_) | Call::Update(_) | Call::Rotate(_) => false,
+/// Whether running an operation at two replicas has the same effect as running it at one.
+fn is_idempotent(operation: &Operation) -> bool {
+    match operation {
+        Operation::Read(_) | Operation::Receipt(_) | Operation::Touch(_) | Operation::Revoke(_) => true,
+        Operation::Create(_) | Operation::Update(_) | Operation::Rotate(_) => false,
     }
 }

@@ -3,15 +3,12 @@
 //! The secret that ids are hashed with can be replaced. A session keeps the hash that it began with, so while there are
 //! several secrets, its record is looked for under the hash of each. All of them lead to the same partition.
 
-use sojourn_proto::session::v1::pipeline_call::Call;
-use sojourn_proto::session::v1::pipeline_reply::Reply;
-
-use super::handler::{Handler, subject};
 use super::ids::{self, ShownId};
-use super::status::{Failure, Reason};
-use crate::coordinator::{Deadline, Target, check_namespace};
+use super::{Permit, Service};
+use crate::coordinator::{Target, check_namespace};
 use crate::engine::{EngineError, StepError};
 use crate::session::{Key, SecretHash};
+use crate::status::Failure;
 
 /// Secrets of [`Key::derive`].
 pub(super) struct IdSecrets {
@@ -36,7 +33,7 @@ impl IdSecrets {
     }
 }
 
-impl Handler {
+impl Service {
     /// Checks namespace and id, and finds the session if it is in memory. Of any other one it says where a new session of
     /// this id would be: [`Self::held_target`] looks further.
     pub(super) fn target(&self, namespace: &str, id: &str) -> Result<Target, Failure> {
@@ -75,7 +72,7 @@ impl Handler {
     }
 
     /// Where the session may be, by each secret.
-    pub(super) fn targets(&self, namespace: &str, id: &str) -> Result<Vec<Target>, Failure> {
+    fn targets(&self, namespace: &str, id: &str) -> Result<Vec<Target>, Failure> {
         check_namespace(namespace)?;
         let id = ids::parse(id)?;
         Ok(self.id_secrets.all().map(|secret| self.target_by(secret, namespace, id)).collect())
@@ -86,35 +83,24 @@ impl Handler {
         self.target_by(&self.id_secrets.current, namespace, ShownId { first: first_id, secret: None })
     }
 
-    /// Carries out a call about a session of a partition that this node holds.
-    pub(super) async fn serve_here(
-        &self,
-        call: Call,
-        target: Target,
-        deadline: Deadline,
-    ) -> Result<Reply, Failure> {
+    /// Where the session may be, the most likely place first. It is a single place if the record is in memory.
+    pub(super) async fn candidates(&self, namespace: &str, id: &str) -> Result<Vec<Target>, Failure> {
+        let target = self.target(namespace, id)?;
         if self.id_secrets.others.is_empty() || self.is_in_memory(&target) {
-            return self.serve(call, target, deadline).await;
+            return Ok(vec![target]);
         }
-        Box::pin(self.serve_by_any_secret(call, deadline)).await
+        self.targets_from_held(namespace, id).await
     }
 
-    async fn serve_by_any_secret(&self, call: Call, deadline: Deadline) -> Result<Reply, Failure> {
-        let (namespace, id) = subject(&call);
-        let found = self.held_target(namespace, id).await?;
-        let others = self.targets(namespace, id)?.into_iter().filter(|other| *other != found);
-        let targets: Vec<Target> = std::iter::once(found).chain(others).collect();
-        let mut denied = None;
-        for target in targets {
-            match self.serve(call.clone(), target, deadline).await {
-                // Other nodes were asked for this hash alone. They may know the session by another one.
-                Err(failure) if failure.reason() == Reason::SessionNotFound => {
-                    denied.get_or_insert(failure);
-                }
-                answer => return answer,
-            }
-        }
-        Err(denied.unwrap_or_else(Failure::not_found))
+    /// Where a session of the permit's namespace may be under each secret, the place of this node's record first.
+    pub(crate) async fn find(&self, permit: &Permit<'_>, id: &str) -> Result<Vec<Target>, Failure> {
+        self.targets_from_held(permit.namespace(), id).await
+    }
+
+    async fn targets_from_held(&self, namespace: &str, id: &str) -> Result<Vec<Target>, Failure> {
+        let held = self.held_target(namespace, id).await?;
+        let others = self.targets(namespace, id)?.into_iter().filter(|other| *other != held);
+        Ok(std::iter::once(held).chain(others).collect())
     }
 
     fn target_by(&self, secret: &[u8; 32], namespace: &str, id: ShownId<'_>) -> Target {

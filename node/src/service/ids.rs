@@ -48,6 +48,11 @@ pub(super) fn parse(id: &str) -> Result<ShownId<'_>, Failure> {
     Ok(ShownId { first, secret: Some(secret) })
 }
 
+/// Whether a string has the form of a session ID.
+pub(crate) fn is_well_formed(id: &str) -> bool {
+    parse(id).is_ok()
+}
+
 /// The id that a rotation gives out.
 #[must_use]
 pub(super) fn rotated(first: &str, secret: &[u8; SECRET_BYTES]) -> String {

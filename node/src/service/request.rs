@@ -1,0 +1,75 @@
+//! Requests about one session and their responses, independent of any protocol.
+
+use crate::coordinator::{Operation, Outcome, ReadAnswer};
+use crate::engine::Changes;
+use crate::session::Key;
+use crate::status::Failure;
+use crate::telemetry::Method;
+
+/// Who sent a request to this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// A client. The request may be forwarded.
+    Client,
+    /// Another node, which has authorized the client. The request is never forwarded again.
+    Peer,
+}
+
+/// A request about one session. Its namespace is that of its [`Permit`](super::Permit).
+pub(crate) struct Request {
+    pub(crate) origin: Origin,
+    /// The ID that the client presents. For a creation it is the ID to adopt, or empty to have one generated.
+    pub(crate) session_id: String,
+    pub(crate) operation: Result<Operation, Malformed>,
+}
+
+/// An operation that the front end could not decode. It is limited, audited and counted like any other, and then fails.
+pub(crate) struct Malformed {
+    pub(crate) method: Method,
+    pub(crate) failure: Failure,
+    /// As [`Request::login`].
+    pub(crate) login: Option<bool>,
+}
+
+/// The result of a [`Request`]. `R` is the form that the front end gave to a read.
+pub(crate) struct Response<R = ReadAnswer> {
+    pub(crate) outcome: Outcome<R>,
+    /// The session's key. A forwarded response has it only together with the session.
+    pub(crate) key: Key,
+    /// The node that served the request.
+    pub(crate) replica_id: u32,
+    /// The ID that a creation or a rotation has issued; otherwise empty.
+    pub(crate) session_id: String,
+}
+
+impl Request {
+    /// A well-formed request from a client.
+    pub(crate) fn new(session_id: String, operation: Operation) -> Self {
+        Self { origin: Origin::Client, session_id, operation: Ok(operation) }
+    }
+
+    pub(crate) fn method(&self) -> Method {
+        match &self.operation {
+            Ok(Operation::Read(_)) => Method::Get,
+            Ok(Operation::Create(_)) => Method::Create,
+            Ok(Operation::Update(_)) => Method::Update,
+            Ok(Operation::Touch(_)) => Method::Touch,
+            Ok(Operation::Rotate(_)) => Method::Rotate,
+            Ok(Operation::Revoke(_)) => Method::Revoke,
+            Ok(Operation::Receipt(_)) => Method::Receipt,
+            Err(malformed) => malformed.method,
+        }
+    }
+
+    /// Whether the request logs a principal in (`true`) or out (`false`); `None` if it leaves the login as it is.
+    pub(super) fn login(&self) -> Option<bool> {
+        let login = |changes: &Changes| changes.set_auth.as_ref().map(|auth| !auth.principal.is_empty());
+        match &self.operation {
+            Ok(Operation::Create(create)) => login(&create.changes.changes),
+            Ok(Operation::Update(update)) => login(&update.update().changes),
+            Ok(Operation::Rotate(rotate)) => login(&rotate.changes.changes),
+            Ok(_) => None,
+            Err(malformed) => malformed.login,
+        }
+    }
+}
