@@ -86,7 +86,7 @@ impl Coordinator {
         check_idempotency_key(&terms.options.idempotency_key)?;
         Self::require_token(&terms.options.causal_token, target, progress)?;
         let options = terms.execute_options(target);
-        let Some((committed, block)) = self.engine.execute_now(target.key, command, &options) else {
+        let Some((committed, block)) = self.engine.try_execute(target.key, command, &options) else {
             progress.require_admission()?;
             let causal_token = terms.options.causal_token.clone();
             let commit = Commit { target, command: command.clone(), options, causal_token };

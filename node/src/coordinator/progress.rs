@@ -88,12 +88,12 @@ impl Loaded {
 
     /// A session's record with its version vector.
     pub(super) fn record(&self, engine: &Engine, key: Key) -> Attempt<Option<Record>> {
-        engine.read_now(key).map_or_else(|| self.copy(key, Wait::Record), Ok)
+        engine.try_read(key).map_or_else(|| self.copy(key, Wait::Record), Ok)
     }
 
     /// A session's encoded state.
     pub(super) fn state(&self, engine: &Engine, key: Key) -> Attempt<Option<Bytes>> {
-        engine.state_now(key).map_or_else(|| self.copy_of_state(key, Wait::Record), Ok)
+        engine.try_state(key).map_or_else(|| self.copy_of_state(key, Wait::Record), Ok)
     }
 
     pub(super) fn copy_of_state(&self, key: Key, load: fn(Key) -> Wait) -> Attempt<Option<Bytes>> {

@@ -111,6 +111,6 @@ impl Service {
     }
 
     fn is_in_memory(&self, target: &Target) -> bool {
-        matches!(self.coordinator.engine.state_now(target.key), Some(Some(_)))
+        matches!(self.coordinator.engine.try_state(target.key), Some(Some(_)))
     }
 }

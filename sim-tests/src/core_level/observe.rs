@@ -111,7 +111,7 @@ impl World {
         if self.comparing {
             self.observer.compared.entry((node, session)).or_default();
         }
-        let Some(record) = engine.read_now(key) else {
+        let Some(record) = engine.try_read(key) else {
             let is_lost = engine.partials(partition, usize::MAX).contains(&key);
             return if is_lost {
                 self.seen(node, session, Shown::Partial, LOST_RECORD)
@@ -168,7 +168,7 @@ impl World {
     /// Whether a node holds another state in memory by now than a look has found.
     fn has_changed(&self, node: NodeId, key: Key, found: Option<&bytes::Bytes>) -> bool {
         let run = self.nodes.get(usize::from(node.0)).and_then(with_run).map(|(_, run)| run);
-        let now = run.and_then(|run| run.shared.engine.read_now(key));
+        let now = run.and_then(|run| run.shared.engine.try_read(key));
         now.is_some_and(|record| record.map(|record| record.state).as_ref() != found)
     }
 

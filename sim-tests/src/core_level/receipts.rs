@@ -65,7 +65,7 @@ impl Receipt {
     /// The node has passed over the entry, because no node held it any more.
     fn is_lost(&self, run: &Running) -> bool {
         let engine = &run.shared.engine;
-        let Some(Some(record)) = engine.read_now(Sessions::key(self.session)) else { return false };
+        let Some(Some(record)) = engine.try_read(Sessions::key(self.session)) else { return false };
         let now_ms = run.shared.env.clock.wall_ms();
         covers(&engine.vector(self.partition), &self.vector)
             && matches!(shown(&record.state, now_ms), Shown::Live(_))

@@ -87,7 +87,7 @@ impl Records {
         let mut known = Vec::new();
         for key in place.keys(now_ms).filter(|key| scope == Scope::Whole || filter.may_end_sessions(key)) {
             let state =
-                self.engine.state_now(key).map_or_else(|| loaded.copy_of_state(key, Wait::Directory), Ok);
+                self.engine.try_state(key).map_or_else(|| loaded.copy_of_state(key, Wait::Directory), Ok);
             let Some(state) = state? else { continue };
             if scope == Scope::Logouts && matches!(ends_any(&state, &DecodeLimits::default()), Ok(false)) {
                 continue;
@@ -114,7 +114,7 @@ impl Records {
         let key = self.policy_key(namespace);
         // Before the record is read, so that the next call sees a change that comes meanwhile.
         let revision = filter.revision(&key);
-        let Some(state) = self.engine.state_now(key) else {
+        let Some(state) = self.engine.try_state(key) else {
             // The request's copy may be older than the revision, so it is not cached.
             return Ok(self.in_force(key, revision, loaded.copy_of_state(key, Wait::Directory)?)?);
         };

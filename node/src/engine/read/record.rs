@@ -47,8 +47,8 @@ impl Engine {
         }
     }
 
-    /// As [`Self::read_now`], the encoded state alone.
-    pub(crate) fn state_now(&self, key: Key) -> Option<Option<Bytes>> {
+    /// As [`Self::try_read`], the encoded state alone.
+    pub(crate) fn try_state(&self, key: Key) -> Option<Option<Bytes>> {
         let (_, cell) = self.shared.cell_of(&key).ok()?;
         match self.shared.with(cell, |state| state.look_up(&key, None)) {
             Lookup::Held(state) => Some(Some(state)),
@@ -71,7 +71,7 @@ impl Engine {
 
     /// Reads one record if memory can answer. `None`: call [`Self::read`] instead.
     #[must_use]
-    pub fn read_now(&self, key: Key) -> Option<Option<Record>> {
+    pub fn try_read(&self, key: Key) -> Option<Option<Record>> {
         let shared = &self.shared;
         let (_, cell) = shared.cell_of(&key).ok()?;
         let look =

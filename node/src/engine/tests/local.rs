@@ -203,7 +203,7 @@ async fn a_change_that_needs_no_wait_is_made_at_once_and_any_other_is_left_alone
     let node = Node::new(1);
     let engine = node.open();
     let now =
-        |number, command: &Command| engine.execute_now(key(number), command, &ExecuteOptions::default());
+        |number, command: &Command| engine.try_execute(key(number), command, &ExecuteOptions::default());
     assert!(now(1, &set("a", "b")).is_none(), "there is no session");
     run(&engine, 1, create()).await.unwrap();
     assert!(now(1, &set("a", "b")).is_some_and(|(done, block)| done.dot.is_some() && block.is_some()));
@@ -215,7 +215,7 @@ async fn a_change_that_needs_no_wait_is_made_at_once_and_any_other_is_left_alone
     let expire = Command::touch(None, true);
     assert!(now(1, &expire).is_some_and(|(_, block)| block.is_none()), "its deadline is the same");
     let synced = ExecuteOptions { durability: Durability::Synced, ..ExecuteOptions::default() };
-    assert!(engine.execute_now(key(1), &expire, &synced).is_none(), "that deadline may not be synced yet");
+    assert!(engine.try_execute(key(1), &expire, &synced).is_none(), "that deadline may not be synced yet");
     let nothing = Command::Update(Update::default());
     assert!(now(1, &nothing).is_none(), "what it found done may not be on the disk yet");
     run(&engine, 1, revoke()).await.unwrap();
@@ -241,7 +241,7 @@ async fn the_disk_is_asked_once_for_what_is_not_there() {
         assert!(engine.read(key(100)).await.unwrap().is_none());
     }
     assert_eq!(engine.stats().disk_reads, 1);
-    assert_eq!(engine.read_now(key(100)).map(|found| found.is_none()), Some(true));
+    assert_eq!(engine.try_read(key(100)).map(|found| found.is_none()), Some(true));
     run(&engine, 100, create()).await.unwrap();
     run(&engine, 0, set("a", "b")).await.unwrap();
     let engine = node.crash(engine);

@@ -115,7 +115,7 @@ impl Engine {
     /// Carries out a command as a buffered write, if nothing has to be waited for. With the log block of the write, for
     /// [`Self::synced_block`]; none if nothing was logged. None at all: nothing has changed, and [`Self::execute`] carries the
     /// command out or says why not.
-    pub fn execute_now(
+    pub fn try_execute(
         &self,
         key: Key,
         command: &Command,
