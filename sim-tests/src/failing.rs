@@ -61,6 +61,7 @@ mod tests {
             happenings: 0,
             simulated_us: 0,
             counts: Counts::default(),
+            redis: Default::default(),
             faults_begun: 0,
             faults: Default::default(),
             timeline: Vec::new(),

@@ -13,6 +13,8 @@ pub struct Seen {
     pub fired: u64,
     /// It changed something.
     pub observed: u64,
+    /// A Redis write was acknowledged while it was active.
+    pub redis_writes: u64,
 }
 
 /// What a number of runs has covered.
@@ -29,6 +31,7 @@ impl Coverage {
             let seen = self.classes.entry(*class).or_default();
             seen.fired += 1;
             seen.observed += u64::from(*observed);
+            seen.redis_writes += u64::from(outcome.redis.acknowledged_under.contains(class));
         }
         let observed = || outcome.faults.iter().filter(|(_, observed)| **observed).map(|(class, _)| *class);
         for (index, one) in observed().enumerate() {
@@ -59,6 +62,11 @@ impl Coverage {
     pub fn missing(&self, level: Level) -> impl Iterator<Item = FaultClass> {
         expressible(level).filter(|class| self.of(*class).observed == 0)
     }
+
+    /// Classes under which no Redis write was acknowledged. Only the full level has Redis clients.
+    pub fn missing_redis(&self, level: Level) -> impl Iterator<Item = FaultClass> {
+        expressible(level).filter(move |class| level == Level::Full && self.of(*class).redis_writes == 0)
+    }
 }
 
 #[cfg(test)]
@@ -74,6 +82,7 @@ mod tests {
             happenings: 0,
             simulated_us: 0,
             counts: Counts::default(),
+            redis: Default::default(),
             faults_begun: faults.len() as u64,
             faults: faults.iter().copied().collect(),
             timeline: Vec::new(),
@@ -85,11 +94,22 @@ mod tests {
         let mut coverage = Coverage::default();
         coverage.add(&outcome(&[(FaultClass::Loss, true), (FaultClass::Pause, false)]));
         coverage.add(&outcome(&[(FaultClass::Loss, true)]));
-        assert_eq!(coverage.of(FaultClass::Loss), Seen { fired: 2, observed: 2 });
-        assert_eq!(coverage.of(FaultClass::Pause), Seen { fired: 1, observed: 0 });
+        assert_eq!(coverage.of(FaultClass::Loss), Seen { fired: 2, observed: 2, redis_writes: 0 });
+        assert_eq!(coverage.of(FaultClass::Pause), Seen { fired: 1, observed: 0, redis_writes: 0 });
         let missing: Vec<_> = coverage.missing(Level::Core).collect();
         assert!(missing.contains(&FaultClass::Pause));
         assert!(!missing.contains(&FaultClass::Loss));
+    }
+
+    #[test]
+    fn a_class_without_an_acknowledged_redis_write_is_missing_at_the_full_level() {
+        let mut run = outcome(&[(FaultClass::Loss, true), (FaultClass::Pause, true)]);
+        run.redis.acknowledged_under.insert(FaultClass::Loss);
+        let mut coverage = Coverage::default();
+        coverage.add(&run);
+        let missing: Vec<_> = coverage.missing_redis(Level::Full).collect();
+        assert!(missing.contains(&FaultClass::Pause) && !missing.contains(&FaultClass::Loss));
+        assert_eq!(coverage.missing_redis(Level::Core).count(), 0);
     }
 
     #[test]

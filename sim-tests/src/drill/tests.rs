@@ -119,6 +119,7 @@ fn outcome(violation: Option<Violation>, timeline: Vec<(u64, Happening)>) -> Out
         happenings: 0,
         simulated_us: 60_000_000,
         counts: Counts::default(),
+        redis: Default::default(),
         faults_begun: 1,
         faults: [(FaultClass::RegionCut, true)].into(),
         timeline,

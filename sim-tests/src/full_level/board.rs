@@ -98,6 +98,14 @@ pub(super) struct State {
     pub(super) redis_ended: Vec<String>,
     /// Regions that have looked whether one of them is back.
     pub(super) redis_checked: usize,
+    /// Regions whose Redis clients have finished their steps.
+    pub(super) redis_regions_done: usize,
+    /// Regions whose Redis clients have read every key for the comparison.
+    pub(super) redis_regions_compared: usize,
+    pub(super) redis_requests: usize,
+    pub(super) redis_connections: usize,
+    /// Nodes that run without being members. No Redis client is given their address.
+    pub(super) outsiders: BTreeSet<NodeId>,
     /// Of each node that was read for the comparison, the sessions that it did not tell.
     pub(super) unread: BTreeMap<NodeId, Vec<SessionId>>,
     pub(super) load_answers: u64,

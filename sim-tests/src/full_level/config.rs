@@ -3,7 +3,7 @@
 use sojourn_node::config::Config;
 
 use super::certificates::{Authority, CLUSTER_ID};
-use crate::plan::Shape;
+use crate::plan::{Plan, has_redis_workload};
 use crate::run::RunError;
 
 /// Where every node listens.
@@ -22,12 +22,13 @@ pub(super) fn address(name: &str) -> String {
 
 /// The configuration of one node. `seeds` are names.
 pub(super) fn node_config(
-    shape: &Shape,
+    plan: &Plan,
     authority: &Authority,
     (name, region): (&str, &str),
     founder: &str,
     seeds: &[String],
 ) -> Result<Config, RunError> {
+    let shape = &plan.shape;
     let failed = |error: &dyn std::fmt::Display| RunError(format!("configuration of {name}: {error}"));
     let tls = authority.node(name, region).map_err(|error| failed(&error))?;
     let founds = shape.is_founder_alone && name == founder;
@@ -88,7 +89,7 @@ pub(super) fn node_config(
     config.replication.batch_bytes_max =
         config.replication.batch_bytes_max.min(config.replication.in_flight_bytes_max);
     config.access.grants_file = authority.grants().map_err(|error| failed(&error))?;
-    if shape.redis_browsers > 0 {
+    if shape.redis_browsers > 0 || has_redis_workload(plan) {
         config.redis.listen = format!("0.0.0.0:{REDIS_PORT}");
         config.redis.tls = true;
         config.redis.password_file = authority.redis_password().map_err(|error| failed(&error))?;

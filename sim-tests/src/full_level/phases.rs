@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::board::{Report, Stage};
 use super::faults::Faults;
 use super::world::World;
+use crate::plan::has_redis_workload;
 use crate::record::{Happening, NodeState, Phase};
 use crate::run::RunError;
 
@@ -67,6 +68,10 @@ fn chaos(world: &mut World) -> Result<(), RunError> {
 fn after(world: &mut World) -> Result<(), RunError> {
     let clients = usize::from(world.plan.shape.clients);
     await_all(world, LAST_CALLS_MS_MAX, |world| world.board.state.lock().clients_done == clients)?;
+    let redis_regions = if has_redis_workload(&world.plan) { world.plan.shape.regions.len() } else { 0 };
+    await_all(world, LAST_CALLS_MS_MAX, |world| {
+        world.board.state.lock().redis_regions_done == redis_regions
+    })?;
     let healed_us = world.now_us();
     let converge_ms_max = world.plan.converge_ms_max;
     if !await_all(world, converge_ms_max, |world| converged(world, healed_us, false))? {
@@ -97,8 +102,11 @@ fn after(world: &mut World) -> Result<(), RunError> {
         );
     }
     let has_browsers = world.plan.shape.redis_browsers > 0;
-    let are_checked = |world: &World| world.board.state.lock().redis_checked == regions;
-    if has_browsers && !await_all(world, COMPARISON_MS_MAX, are_checked)? {
+    let are_checked = |world: &World| {
+        let state = world.board.state.lock();
+        (!has_browsers || state.redis_checked == regions) && state.redis_regions_compared == redis_regions
+    };
+    if !await_all(world, COMPARISON_MS_MAX, are_checked)? {
         return impossible(world, "I17", "Redis clients got no answer");
     }
     // What reading finds damaged is mended, and counted anew for a moment.

@@ -177,7 +177,7 @@ impl World {
         let seeds = if seeds.len() < first.len() && first.contains(&name) { first } else { seeds };
         let shape = &self.plan.shape;
         let region_name = self.region_name(region);
-        let mut config = node_config(shape, &self.authority, (&name, &region_name), &founder, &seeds)?;
+        let mut config = node_config(&self.plan, &self.authority, (&name, &region_name), &founder, &seeds)?;
         if key == Key::Another {
             config.keys.cluster_key_file = self.authority.another_key();
         }

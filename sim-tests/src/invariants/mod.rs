@@ -1,7 +1,7 @@
 //! What must hold, one file each, and how a run is judged by all of them.
 //!
 //! I2 (the laws of merge) is judged where merge lives: by the property tests of
-//! the node's `session` room. I19 (overload) is judged by none. I24 (tenancy), I25 (the change feed) and I28 (Redis
+//! the node's `session` room. I19 (overload) is judged by none. I24 (tenancy), I25 (the change feed) and I28 to I31 (Redis
 //! clients) are judged at the full level alone.
 
 mod i01_convergence;
@@ -29,6 +29,12 @@ mod i23_retries;
 mod i25_feed;
 mod i26_denials;
 mod i27_sessions_max;
+mod i28_redis_deletes;
+mod i29_redis_values;
+mod i30_redis_atomicity;
+mod i31_redis_local_first;
+#[cfg(test)]
+mod redis_tests;
 #[cfg(test)]
 mod testing;
 
@@ -36,7 +42,7 @@ use std::collections::BTreeMap;
 
 use crate::oracle::Oracle;
 use crate::plan::{FaultClass, Plan};
-use crate::record::{Counts, Happening, Violation};
+use crate::record::{Counts, Happening, RedisCounts, Violation};
 
 /// One property.
 pub(crate) trait Invariant: Send {
@@ -93,6 +99,10 @@ impl Judges {
             Box::new(i20_poison::Poison),
             Box::new(i21_clocks::Clocks::default()),
             Box::new(i22_disk::Disk::default()),
+            Box::new(i28_redis_deletes::RedisDeletes),
+            Box::new(i29_redis_values::RedisValues),
+            Box::new(i30_redis_atomicity::RedisAtomicity),
+            Box::new(i31_redis_local_first::RedisLocalFirst),
         ];
         Self { oracle: Oracle::new(plan), invariants }
     }
@@ -125,6 +135,10 @@ impl Judges {
 
     pub(crate) fn counts(&self) -> Counts {
         self.oracle.counts()
+    }
+
+    pub(crate) fn redis_counts(&self) -> RedisCounts {
+        self.oracle.redis_counts()
     }
 
     pub(crate) fn faults(&self) -> BTreeMap<FaultClass, bool> {

@@ -14,6 +14,7 @@ mod ids;
 mod node_history;
 mod nodes;
 mod order;
+pub(crate) mod redis;
 mod required;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +38,7 @@ pub(crate) struct Oracle {
     counts: Counts,
     faults: BTreeMap<FaultClass, bool>,
     nodes: Nodes,
+    redis: redis::History,
     calls: BTreeMap<CallId, Call>,
     by_session: BTreeMap<SessionId, BTreeSet<CallId>>,
     /// What the token names that each client holds for a session, and which token is the newest of all.
@@ -55,6 +57,7 @@ impl Oracle {
             counts: Counts::default(),
             faults: BTreeMap::new(),
             nodes: Nodes::new(plan),
+            redis: redis::History::default(),
             calls: BTreeMap::new(),
             by_session: BTreeMap::new(),
             held: BTreeMap::new(),
@@ -66,6 +69,7 @@ impl Oracle {
     pub(crate) fn learn(&mut self, at_us: u64, happening: &Happening) {
         self.now_us = at_us;
         self.nodes.learn(at_us, happening);
+        self.redis.learn(at_us, happening);
         match happening {
             Happening::Phase(phase) => self.phase = *phase,
             Happening::Invoked { operation, again, shows } => self.invoked((*operation, *again), *shows),

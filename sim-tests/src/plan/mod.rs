@@ -8,9 +8,10 @@
 mod draw;
 mod fault;
 mod operation;
+pub mod redis;
 mod shape;
 
-pub use draw::draw;
+pub use draw::{draw, has_redis_workload, redis_steps};
 pub(crate) use fault::Particulars;
 pub use fault::{Cut, Fault, FaultClass, INEXPRESSIBLE, PlannedFault, expressible, is_expressible};
 pub use operation::{

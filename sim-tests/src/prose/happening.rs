@@ -12,7 +12,7 @@ pub fn happening(at_us: u64, happening: &Happening, plan: &Plan, names: &Names) 
     let said = happened(happening, plan, names);
     let said = match happening {
         Happening::Phase(_) => format!("== {said} =="),
-        Happening::Answered { .. } => format!("  {said}"),
+        Happening::Answered { .. } | Happening::RedisAnswered { .. } => format!("  {said}"),
         _ => said,
     };
     format!("{:>12.6}  {said}", at_us as f64 / 1e6)
@@ -31,6 +31,15 @@ pub(crate) fn happened(happening: &Happening, plan: &Plan, names: &Names) -> Str
             let call = short(*operation, *again, plan.operations.get(*operation));
             format!("{call}: {}", answer(said, names))
         }
+        Happening::RedisSent(request) => format!(
+            "Redis request {} to {} on connection {}: {:?} of {:?}",
+            request.id,
+            node(&request.node),
+            request.connection,
+            request.command,
+            request.key
+        ),
+        Happening::RedisAnswered { id, reply } => format!("Redis request {id}: {reply:?}"),
         Happening::Node { node: id, state } => format!("{} {}", node(id), state_name(*state)),
         Happening::DiskLost { node: id, lost } => format!("{} lost {}", node(id), lost_name(*lost)),
         Happening::HandedOver { node: id } => {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use super::{RedisCounts, RedisReply, RedisRequest};
 use crate::plan::{FaultClass, NodeId, SessionId};
 
 /// In place of the hash of a state that the disk has lost.
@@ -227,6 +228,15 @@ pub enum Happening {
         /// What.
         answer: Answer,
     },
+    /// A Redis client sent a request.
+    RedisSent(RedisRequest),
+    /// It got a reply, or stopped waiting.
+    RedisAnswered {
+        /// The request's ID.
+        id: usize,
+        /// The reply.
+        reply: RedisReply,
+    },
     /// A node's state changed.
     Node {
         /// Which.
@@ -395,6 +405,8 @@ pub struct Outcome {
     pub simulated_us: u64,
     /// How calls ended.
     pub counts: Counts,
+    /// How Redis requests ended.
+    pub redis: RedisCounts,
     /// How many faults began.
     pub faults_begun: u64,
     /// Fault classes that began, and whether one of each was observed.

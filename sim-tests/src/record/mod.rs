@@ -1,12 +1,14 @@
 //! What happened in a run: hashed always, judged as it happens, kept if somebody wants to look at it.
 
 mod happening;
+mod redis;
 mod tale;
 
 pub use happening::{
     Answer, Content, Counts, FeedEvent, Happening, IdName, LOST_RECORD, LostDisk, NodeState, Outcome, Phase,
     Refusal, RegionFreshness, Sample, Shown, Violation,
 };
+pub use redis::{RedisCounts, RedisReply, RedisRequest};
 
 pub(crate) use tale::Tale;
 
@@ -88,6 +90,7 @@ impl Recorder {
             happenings: self.happenings,
             simulated_us,
             counts: self.judges.counts(),
+            redis: self.judges.redis_counts(),
             faults_begun: self.faults_begun,
             faults: self.judges.faults(),
             timeline: self.timeline.unwrap_or_default(),

@@ -59,8 +59,8 @@ fn is_named(node: NodeId, session: SessionId, named: &Named) -> bool {
 fn kind(happening: &Happening) -> &'static str {
     match happening {
         Happening::Phase(_) => "phase",
-        Happening::Invoked { .. } => "call",
-        Happening::Answered { .. } => "answer",
+        Happening::Invoked { .. } | Happening::RedisSent(_) => "call",
+        Happening::Answered { .. } | Happening::RedisAnswered { .. } => "answer",
         Happening::Node { .. } => "node",
         Happening::DiskLost { .. } => "disk",
         Happening::HandedOver { .. } => "handover",

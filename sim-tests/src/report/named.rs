@@ -51,6 +51,7 @@ mod tests {
             happenings: 0,
             simulated_us: 0,
             counts: Default::default(),
+            redis: Default::default(),
             faults_begun: 0,
             faults: Default::default(),
             timeline: Vec::new(),

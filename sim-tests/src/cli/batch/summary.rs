@@ -26,6 +26,7 @@ impl Tally {
             "operations: {} succeeded, {} refused, {} unknown",
             counts.succeeded, counts.refused, counts.unknown
         ));
+        lines.extend(self.redis());
         lines.extend(self.scenario.is_none().then(|| self.pairs()));
         let mut failures: Vec<_> = self.failures.iter().collect();
         failures.sort_by_key(|failure| failure.seed);
@@ -62,6 +63,21 @@ impl Tally {
             count(faults_min, "fault"),
             self.faults_begun as f64 / self.seeds as f64
         ))
+    }
+
+    fn redis(&self) -> Option<String> {
+        let redis = &self.redis;
+        (redis.acknowledged + redis.unknown > 0).then(|| {
+            format!(
+                "Redis requests: {} acknowledged ({} while the region had to act as one server), {} unknown; \
+                 writes acknowledged under {} of {} fault classes",
+                redis.acknowledged,
+                redis.strict,
+                redis.unknown,
+                redis.acknowledged_under.len(),
+                expressible(self.level).count()
+            )
+        })
     }
 
     fn pairs(&self) -> String {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use sojourn_sim::coverage::Coverage;
 use sojourn_sim::plan::{Level, Plan};
-use sojourn_sim::record::{Counts, Outcome};
+use sojourn_sim::record::{Counts, Outcome, RedisCounts};
 use sojourn_sim::{Failing, RunError};
 
 use crate::cli::source::replay_command;
@@ -28,6 +28,7 @@ pub(crate) struct Tally {
     pub(crate) least: Option<(u64, u64)>,
     pub(crate) faults_begun: u64,
     pub(crate) counts: Counts,
+    pub(crate) redis: RedisCounts,
     pub(crate) coverage: Coverage,
     /// Runs that held as far as they went, and ended before the comparison.
     pub(crate) held_back: u64,
@@ -45,6 +46,7 @@ impl Tally {
             least: None,
             faults_begun: 0,
             counts: Counts::default(),
+            redis: RedisCounts::default(),
             coverage: Coverage::default(),
             held_back: 0,
             failures: Vec::new(),
@@ -62,6 +64,7 @@ impl Tally {
             self.counts.succeeded += outcome.counts.succeeded;
             self.counts.refused += outcome.counts.refused;
             self.counts.unknown += outcome.counts.unknown;
+            self.redis.add(&outcome.redis);
             self.coverage.add(outcome);
             self.held_back += u64::from(outcome.is_held_back && outcome.violation.is_none());
         }

@@ -50,8 +50,15 @@ fn verdict(args: &RunArgs, tally: &Tally) -> Result<(), CliError> {
         return Ok(());
     }
     let missing: Vec<&str> = tally.coverage.missing(tally.level).map(|class| class.name()).collect();
-    if missing.is_empty() {
-        return Ok(());
+    if !missing.is_empty() {
+        return Err(CliError::Broken(format!("never observed to change anything: {}", missing.join(", "))));
     }
-    Err(CliError::Broken(format!("never observed to change anything: {}", missing.join(", "))))
+    let missing: Vec<&str> = tally.coverage.missing_redis(tally.level).map(|class| class.name()).collect();
+    if !missing.is_empty() {
+        return Err(CliError::Broken(format!(
+            "no Redis write was acknowledged under: {}",
+            missing.join(", ")
+        )));
+    }
+    Ok(())
 }

@@ -4,6 +4,7 @@ mod answer;
 mod browsers;
 mod call;
 mod load;
+mod redis;
 pub(super) mod stranger;
 mod watcher;
 
@@ -26,7 +27,10 @@ use super::insider::Insider;
 use super::node::SimNode;
 use crate::clients::may_send_elsewhere;
 use crate::env::{SimNetwork, Wire};
-use crate::plan::{Action, Consistency, Durability, NodeId, Plan, PlannedOperation, SessionId, Shows, Token};
+use crate::plan::{
+    Action, Consistency, Durability, NodeId, Plan, PlannedOperation, SessionId, Shows, Token,
+    has_redis_workload,
+};
 use crate::record::{Answer, Happening, IdName, Tale};
 
 /// Between two attempts to connect, and two looks at who a replica is.
@@ -82,6 +86,9 @@ impl Clients {
         tokio::spawn(stranger::intrude(Self { tls: self.stranger.clone(), ..self.clone() }));
         if shape.redis_browsers > 0 {
             tokio::spawn(browsers::play(self.clone()));
+        }
+        if has_redis_workload(&self.plan) {
+            tokio::spawn(redis::run(self.clone()));
         }
         let mut last = User::connect(self, None).await;
         last.speak_after_heal().await;

@@ -59,6 +59,7 @@ pub(super) fn begin(world: &mut World, _number: usize, fault: &Fault) -> Result<
 /// A node that was added knocks, and must stay out.
 fn knocks(world: &mut World, node: NodeId) -> Begun {
     world.claimed.insert(node);
+    world.board.state.lock().outsiders.insert(node);
     let mut intruder = Intruder::new(world.node(node)?, After::StaysOut);
     intruder.began_us = Some(world.now_us());
     Some(Box::new(intruder))
@@ -98,6 +99,7 @@ impl Intruder {
             && removal.go_on(world)
         {
             self.removal = None;
+            world.board.state.lock().outsiders.insert(self.node.id);
             self.node.set_state(NodeState::Removed);
             world.tale.tell(Happening::DiskLost { node: self.node.id, lost: LostDisk::All });
             world.start(&self.node);

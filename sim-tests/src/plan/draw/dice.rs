@@ -12,6 +12,7 @@ pub(super) enum Stream {
     Faults,
     Operations,
     Policy,
+    Redis,
 }
 
 /// Draws.
@@ -31,6 +32,7 @@ impl Dice {
             Stream::Faults => 2,
             Stream::Operations => 3,
             Stream::Policy => 4,
+            Stream::Redis => 5,
         };
         Self(StdRng::from_seed(bytes))
     }

@@ -6,10 +6,12 @@ mod dice;
 mod fault;
 mod faults;
 mod operations;
+mod redis;
 mod shape;
 mod taken;
 
 use self::dice::{Dice, Stream};
+pub use self::redis::{has_redis_workload, redis_steps};
 use super::{FaultClass, Level, PLAN_VERSION, Plan};
 
 /// The plan of a seed. Shape, faults and operations have generators of their own,

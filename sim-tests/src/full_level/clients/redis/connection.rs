@@ -1,0 +1,88 @@
+//! A RESP2 connection to one node.
+
+use std::io;
+use std::time::Duration;
+
+use sojourn_node::security::NodeTls;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use tokio_rustls::rustls::pki_types::ServerName;
+
+use crate::env::{SimNetwork, SimStream};
+use crate::full_level::certificates::CLUSTER_ID;
+use crate::full_level::clients::{Clients, host};
+use crate::full_level::config::{REDIS_PASSWORD, REDIS_PORT};
+use crate::full_level::node::SimNode;
+use crate::record::RedisReply;
+
+/// How long a client waits for a connection or a reply.
+const TIMEOUT: Duration = Duration::from_secs(3);
+
+/// An authenticated connection. It is unusable after an I/O error or a timeout.
+pub(in crate::full_level::clients) struct Connection(BufReader<TlsStream<SimStream>>);
+
+impl Connection {
+    pub(in crate::full_level::clients) async fn open(shared: &Clients, node: &SimNode) -> Option<Self> {
+        // A node that moves keeps its Redis port.
+        let network =
+            SimNetwork { wire: shared.wire.clone(), host: host(shared.region_name()), follows: false };
+        let config = &node.config;
+        let tls = NodeTls::load(&config.tls, CLUSTER_ID, &config.node.identity(), node.clock.clone()).ok()?;
+        let name = ServerName::try_from(node.name.clone()).ok()?;
+        let open = async {
+            let stream = network.dial(&format!("{}:{REDIS_PORT}", node.name)).await.ok()?;
+            let stream = TlsConnector::from(tls.client()).connect(name, stream).await.ok()?;
+            let mut connection = Self(BufReader::new(stream));
+            connection.ask(&format!("AUTH {REDIS_PASSWORD}")).await?;
+            Some(connection)
+        };
+        tokio::time::timeout(TIMEOUT, open).await.ok()?
+    }
+
+    /// Runs one inline command. None if it failed.
+    pub(in crate::full_level::clients) async fn ask(&mut self, line: &str) -> Option<RedisReply> {
+        self.send(&format!("{line}\r\n")).await.ok()?;
+        self.receive().await.ok().filter(|reply| !matches!(reply, RedisReply::Failed(_)))
+    }
+
+    pub(super) async fn send(&mut self, lines: &str) -> io::Result<()> {
+        let send = async {
+            self.0.get_mut().write_all(lines.as_bytes()).await?;
+            self.0.get_mut().flush().await
+        };
+        tokio::time::timeout(TIMEOUT, send).await?
+    }
+
+    pub(super) async fn receive(&mut self) -> io::Result<RedisReply> {
+        tokio::time::timeout(TIMEOUT, self.reply()).await?
+    }
+
+    async fn reply(&mut self) -> io::Result<RedisReply> {
+        let mut line = String::new();
+        self.0.read_line(&mut line).await?;
+        let (kind, rest) = line.trim_end().split_at_checked(1).ok_or(io::ErrorKind::UnexpectedEof)?;
+        match (kind, rest) {
+            ("$" | "*", "-1") => Ok(RedisReply::Nil),
+            ("+", _) => Ok(RedisReply::Text(rest.to_owned())),
+            ("-", _) => Ok(RedisReply::Failed(rest.to_owned())),
+            (":", _) => rest.parse().map(RedisReply::Integer).map_err(io::Error::other),
+            ("$", _) => {
+                let length: usize = rest.parse().map_err(io::Error::other)?;
+                let mut bytes = vec![0; length + 2];
+                self.0.read_exact(&mut bytes).await?;
+                Ok(RedisReply::Text(String::from_utf8_lossy(&bytes[..length]).into_owned()))
+            }
+            ("*", _) => {
+                let mut items = Vec::new();
+                for _ in 0..rest.parse::<usize>().map_err(io::Error::other)? {
+                    items.push(Box::pin(self.reply()).await?);
+                }
+                // A transaction with a failed command has an unknown outcome as a whole.
+                let failure = items.iter().find(|item| matches!(item, RedisReply::Failed(_))).cloned();
+                Ok(failure.unwrap_or(RedisReply::Array(items)))
+            }
+            _ => Err(io::ErrorKind::InvalidData.into()),
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! I30: Redis commands, transactions and scripts are atomic in a region.
+
+use std::collections::BTreeMap;
+
+use super::Invariant;
+use crate::oracle::Oracle;
+use crate::oracle::redis::{KeyHistory, Operation, Seen};
+use crate::plan::redis::{Command, Family};
+use crate::record::{Happening, RedisReply};
+
+/// Counters are exact, no two commands replace the same version, and no transfer is half visible.
+pub(crate) struct RedisAtomicity;
+
+impl Invariant for RedisAtomicity {
+    fn id(&self) -> &'static str {
+        "I30"
+    }
+
+    fn check(&mut self, _: u64, _: &Happening, _: &Oracle) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
+        oracle.check_redis_keys(|history| match history.key.family {
+            _ if history.key.home.is_none() => Ok(()),
+            Family::Counter => counted(history),
+            Family::Pair => replaced_once(history).and_then(|()| untorn(history)),
+            _ => replaced_once(history),
+        })
+    }
+}
+
+/// Finds two lock holders, two `GETDEL`s of one value, and lost updates.
+fn replaced_once(history: &KeyHistory<'_>) -> Result<(), String> {
+    let mut successors: BTreeMap<(u8, Option<usize>), Vec<&Operation>> = BTreeMap::new();
+    for observation in &history.observations {
+        let operation = observation.operation;
+        let [source] = history.sources(observation)[..] else { continue };
+        if !history.overwrites(operation, observation.slot) {
+            continue;
+        }
+        let rivals = successors.entry((observation.slot, source.map(|write| write.request.id))).or_default();
+        if let Some(rival) = rivals.iter().find(|rival| history.health.is_one_server(rival, operation)) {
+            return Err(format!("{rival} and {operation} both replaced the same version"));
+        }
+        rivals.push(operation);
+    }
+    Ok(())
+}
+
+/// The keys of a pair differ only after a transfer that failed, or ran while the region was exempt.
+fn untorn(history: &KeyHistory<'_>) -> Result<(), String> {
+    for pair in history.observations.chunks_exact(2) {
+        let reader = pair[0].operation;
+        let is_whole = |seen: Seen| match seen {
+            Seen::Exactly(Some(id)) => history
+                .operation(id)
+                .is_some_and(|write| write.is_acknowledged() && history.health.is_one_server(write, reader)),
+            _ => true,
+        };
+        if pair[0].seen != pair[1].seen && is_whole(pair[0].seen) && is_whole(pair[1].seen) {
+            return Err(format!("{reader} saw half of a transfer"));
+        }
+    }
+    Ok(())
+}
+
+fn counted(history: &KeyHistory<'_>) -> Result<(), String> {
+    let increments = || history.operations.iter().filter(|other| other.request.command == Command::Increment);
+    let mut final_count = None;
+    for operation in history.operations.iter().filter(|operation| operation.is_acknowledged()) {
+        let count = count_of(operation).ok_or_else(|| format!("{operation} has a malformed reply"))?;
+        if count > increments().filter(|increment| !operation.precedes(increment)).count() {
+            return Err(format!("{operation} counts more increments than were sent"));
+        }
+        if operation.is_final && history.is_settled() && *final_count.get_or_insert(count) != count {
+            return Err(format!("{operation} disagrees with another region in the end"));
+        }
+        for increment in increments().filter(|increment| increment.request.id != operation.request.id) {
+            let Some(earlier_count) = count_of(increment) else { continue };
+            let from_us = increment.start.us.min(operation.start.us);
+            let until_us = increment.end.us.max(operation.end.us);
+            let is_lost = increment.precedes(operation) && count < earlier_count;
+            let is_repeated = !operation.is_read() && count == earlier_count;
+            if (is_lost || is_repeated)
+                && history.health.is_one_server_during(increment.request.region, from_us, until_us)
+            {
+                return Err(format!("{operation} does not count {increment}"));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn count_of(operation: &Operation) -> Option<usize> {
+    match &operation.reply {
+        RedisReply::Nil => Some(0),
+        RedisReply::Integer(count) => usize::try_from(*count).ok(),
+        RedisReply::Text(count) => count.parse().ok(),
+        RedisReply::Array(_) | RedisReply::Failed(_) => None,
+    }
+}

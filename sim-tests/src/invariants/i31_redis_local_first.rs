@@ -1,0 +1,71 @@
+//! I31: Redis commands do not depend on other regions.
+
+use std::collections::BTreeSet;
+
+use super::Invariant;
+use crate::oracle::Oracle;
+use crate::oracle::redis::{KeyHistory, Operation};
+use crate::plan::redis::{Command, Family};
+use crate::record::Happening;
+
+/// Below the 300 ms for which a node waits for a silent peer.
+const LATENCY_US_MAX: u64 = 280_000;
+
+/// While nothing is wrong inside a region, its writes and its reads of known keys neither fail nor wait.
+pub(crate) struct RedisLocalFirst;
+
+impl Invariant for RedisLocalFirst {
+    fn id(&self) -> &'static str {
+        "I31"
+    }
+
+    fn check(&mut self, _: u64, _: &Happening, _: &Oracle) -> Result<(), String> {
+        Ok(())
+    }
+
+    fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
+        // Replies come in order, so one read that asks other regions may delay its whole pipeline.
+        let mut may_wait = BTreeSet::new();
+        oracle.check_redis_keys(|history| {
+            let remote = history.operations.iter().filter(|read| is_lookup(read) && !is_known(history, read));
+            may_wait.extend(remote.map(|read| read.request.pipeline));
+            Ok(())
+        })?;
+        oracle.check_redis_keys(|history| {
+            let is_late = |operation: &Operation| {
+                // Commands on one key run one after another.
+                let turn = (operation.request.id - operation.request.pipeline) as u64;
+                operation.returned_us - operation.start.us > LATENCY_US_MAX + turn * LATENCY_US_MAX / 4
+            };
+            let wrong = history.operations.iter().find(|operation| {
+                (!operation.is_acknowledged() || is_late(operation))
+                    && !operation.is_final
+                    && !may_wait.contains(&operation.request.pipeline)
+                    && history.health.is_undisturbed(operation)
+            });
+            wrong.map_or(Ok(()), |operation| Err(format!("{operation} failed or waited in a healthy region")))
+        })
+    }
+}
+
+/// `GETDEL` looks up an unknown key as a read does, since a token may come from another region.
+fn is_lookup(operation: &Operation) -> bool {
+    operation.is_read() || operation.request.command == Command::Take
+}
+
+/// Whether the reader's region must have a record of the key. Only sessions keep their tombstones.
+fn is_known(history: &KeyHistory<'_>, read: &Operation) -> bool {
+    let is_session = matches!(history.key.family, Family::ExpressSession | Family::PhpSession);
+    let may_be_gone = history.key.family == Family::Set
+        || history.key.family == Family::Hash
+        || history
+            .operations
+            .iter()
+            .any(|other| (other.is_delete() || other.has_ttl()) && !read.precedes(other));
+    let creates = |write: &Operation| {
+        !write.is_delete()
+            && (history.overwrites(write, 0) || history.key.family == Family::Counter && !write.is_read())
+    };
+    (is_session || !may_be_gone)
+        && history.operations.iter().any(|write| creates(write) && history.reaches(write, read))
+}

@@ -1,0 +1,156 @@
+//! The history of Redis clients, and what the contract allows each reply to be.
+
+mod effects;
+mod health;
+mod versions;
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+pub(crate) use self::effects::Seen;
+pub(crate) use self::health::Health;
+pub(crate) use self::versions::KeyHistory;
+use super::Oracle;
+use crate::plan::redis::{Command, Key};
+use crate::record::{Happening, Phase, RedisCounts, RedisReply, RedisRequest};
+
+/// A point in the run. Many events share a tick, so `order` decides which came first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Moment {
+    order: u64,
+    pub(crate) us: u64,
+}
+
+/// The end of a request that has no reply or failed: it may take effect at any later time.
+const NEVER: Moment = Moment { order: u64::MAX, us: u64::MAX / 2 };
+
+/// A request and its outcome.
+#[derive(Clone, Debug)]
+pub(crate) struct Operation {
+    pub(crate) request: RedisRequest,
+    pub(crate) start: Moment,
+    /// When it was acknowledged; far in the future if it was not.
+    pub(crate) end: Moment,
+    /// When the client stopped waiting.
+    pub(crate) returned_us: u64,
+    pub(crate) reply: RedisReply,
+    /// It was sent after all replicas had converged.
+    pub(crate) is_final: bool,
+}
+
+impl Operation {
+    pub(crate) fn is_acknowledged(&self) -> bool {
+        self.end != NEVER
+    }
+
+    pub(crate) fn is_read(&self) -> bool {
+        matches!(self.request.command, Command::Read | Command::Watch)
+    }
+
+    /// Whether it may delete the key, which starts a new generation.
+    pub(crate) fn is_delete(&self) -> bool {
+        matches!(self.request.command, Command::Delete | Command::Take | Command::Release(_))
+    }
+
+    /// Whether it took effect before a later operation on the same key started to.
+    pub(crate) fn precedes(&self, later: &Self) -> bool {
+        let is_ahead_in_pipeline =
+            self.request.connection == later.request.connection && self.request.id < later.request.id;
+        self.end < later.start || self.is_acknowledged() && is_ahead_in_pipeline
+    }
+}
+
+impl fmt::Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let RedisRequest { id, node, command, .. } = self.request;
+        let start_s = self.start.us as f64 / 1e6;
+        let end_s = self.returned_us as f64 / 1e6;
+        write!(f, "request {id} ({command:?} at {node}, {start_s:.3} to {end_s:.3} s: {:?})", self.reply)
+    }
+}
+
+/// Everything that the Redis invariants need to know about a run.
+#[derive(Default)]
+pub(crate) struct History {
+    operations: BTreeMap<usize, Operation>,
+    /// Faults and node states.
+    events: Vec<(u64, Happening)>,
+    order: u64,
+    is_final: bool,
+}
+
+impl History {
+    pub(super) fn learn(&mut self, at_us: u64, happening: &Happening) {
+        self.order += 1;
+        let now = Moment { order: self.order, us: at_us };
+        match happening {
+            Happening::Phase(phase) => self.is_final = *phase == Phase::Comparison,
+            Happening::RedisSent(request) => {
+                let operation = Operation {
+                    request: *request,
+                    start: now,
+                    end: NEVER,
+                    returned_us: at_us,
+                    reply: RedisReply::Failed("the run ended".to_owned()),
+                    is_final: self.is_final,
+                };
+                self.operations.insert(request.id, operation);
+            }
+            Happening::RedisAnswered { id, reply } => {
+                let Some(operation) = self.operations.get_mut(id) else { return };
+                operation.reply = reply.clone();
+                operation.returned_us = at_us;
+                if !matches!(reply, RedisReply::Failed(_)) {
+                    operation.end = now;
+                }
+            }
+            Happening::Node { .. }
+            | Happening::DiskLost { .. }
+            | Happening::FaultBegan { .. }
+            | Happening::FaultEnded { .. } => self.events.push((at_us, happening.clone())),
+            _ => {}
+        }
+    }
+}
+
+impl Oracle {
+    /// Checks the history of each Redis key, and names the key of the first failure.
+    pub(crate) fn check_redis_keys(
+        &self,
+        mut check: impl FnMut(&KeyHistory<'_>) -> Result<(), String>,
+    ) -> Result<(), String> {
+        if self.redis.operations.is_empty() {
+            return Ok(());
+        }
+        let health = Health::new(&self.plan, &self.redis.events);
+        let mut by_key: BTreeMap<Key, Vec<&Operation>> = BTreeMap::new();
+        for operation in self.redis.operations.values() {
+            by_key.entry(operation.request.key).or_default().push(operation);
+        }
+        for (key, operations) in by_key {
+            check(&KeyHistory::new(key, operations, self, &health))
+                .map_err(|detail| format!("{key:?}: {detail}"))?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn redis_counts(&self) -> RedisCounts {
+        let mut counts = RedisCounts::default();
+        if self.redis.operations.is_empty() {
+            return counts;
+        }
+        let health = Health::new(&self.plan, &self.redis.events);
+        for operation in self.redis.operations.values().filter(|operation| !operation.is_final) {
+            if !operation.is_acknowledged() {
+                counts.unknown += 1;
+                continue;
+            }
+            counts.acknowledged += 1;
+            counts.strict += u64::from(health.is_one_server(operation, operation));
+            if !operation.is_read() {
+                counts.acknowledged_under.extend(health.faults_throughout(operation));
+            }
+        }
+        counts
+    }
+}

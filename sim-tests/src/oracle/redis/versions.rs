@@ -1,0 +1,221 @@
+//! Which writes a reply may reflect.
+//!
+//! A write remains a possible source of every later reply until another write is certain to have
+//! replaced it. Replies are checked against writes and not against each other, because a write that is
+//! not yet acknowledged may be visible at one node before another.
+
+use super::effects::{self, Seen, Value};
+use super::{Health, Operation};
+use crate::oracle::{Custody, Oracle};
+use crate::plan::redis::{Command, Family, Key};
+use crate::record::RedisReply;
+
+/// How long a node may work on a pipeline after its client has stopped waiting.
+const REQUEST_US_MAX: u64 = 30_000_000;
+
+/// A write of one slot.
+struct Write<'a> {
+    operation: &'a Operation,
+    slot: u8,
+    value: Value,
+    /// It was acknowledged, and no logout rule may have discarded it.
+    is_certain: bool,
+}
+
+/// What one reply reveals about one slot.
+pub(crate) struct Observation<'a> {
+    pub(crate) operation: &'a Operation,
+    pub(crate) slot: u8,
+    pub(crate) seen: Seen,
+}
+
+/// All operations on one key.
+pub(crate) struct KeyHistory<'a> {
+    pub(crate) key: Key,
+    /// In the order in which they were sent.
+    pub(crate) operations: Vec<&'a Operation>,
+    pub(crate) observations: Vec<Observation<'a>>,
+    /// Operations with a reply that Redis never gives to their command.
+    pub(crate) malformed: Vec<&'a Operation>,
+    pub(crate) health: &'a Health,
+    writes: Vec<Write<'a>>,
+    oracle: &'a Oracle,
+}
+
+impl<'a> KeyHistory<'a> {
+    pub(super) fn new(
+        key: Key,
+        operations: Vec<&'a Operation>,
+        oracle: &'a Oracle,
+        health: &'a Health,
+    ) -> Self {
+        let mut history = Self {
+            key,
+            operations,
+            observations: Vec::new(),
+            malformed: Vec::new(),
+            health,
+            writes: Vec::new(),
+            oracle,
+        };
+        for operation in history.operations.clone() {
+            // `SADD` of a member that is present need not write anything.
+            let is_noop = key.family == Family::Set && operation.reply == RedisReply::Integer(0);
+            let is_certain = operation.is_acknowledged() && !is_noop && !history.may_be_discarded(operation);
+            for (slot, value) in effects::written(operation) {
+                history.writes.push(Write { operation, slot, value, is_certain });
+            }
+            if operation.is_acknowledged() {
+                let Some(seen) = effects::seen(operation, &history.operations) else {
+                    history.malformed.push(operation);
+                    continue;
+                };
+                history.observations.extend(seen.into_iter().map(|(slot, seen)| Observation {
+                    operation,
+                    slot,
+                    seen,
+                }));
+            }
+        }
+        history
+    }
+
+    pub(crate) fn operation(&self, id: usize) -> Option<&'a Operation> {
+        self.operations.iter().copied().find(|operation| operation.request.id == id)
+    }
+
+    pub(crate) fn deletes(&self) -> impl Iterator<Item = &'a Operation> {
+        self.operations.iter().copied().filter(|operation| operation.is_delete())
+    }
+
+    /// The read that the same connection ran on this key immediately before an operation.
+    pub(crate) fn read_before(&self, operation: &Operation) -> Option<&'a Operation> {
+        self.earlier_on_connection(operation).last().filter(|previous| previous.is_read())
+    }
+
+    /// The writes that explain an observation; none stands for the key's initial absence.
+    pub(crate) fn sources(&self, observation: &Observation<'_>) -> Vec<Option<&'a Operation>> {
+        let reader = observation.operation;
+        let writes = || {
+            self.writes.iter().filter(|write| {
+                write.slot == observation.slot
+                    && write.operation.request.id != reader.request.id
+                    && !reader.precedes(write.operation)
+            })
+        };
+        let visible: Vec<_> =
+            writes().filter(|write| write.is_certain && self.reaches(write.operation, reader)).collect();
+        let mut sources = Vec::new();
+        if visible.is_empty() && observation.seen.matches(None) {
+            sources.push(None);
+        }
+        for write in writes() {
+            let (may_be_live, may_have_expired) = self.lifetime(write.operation, reader);
+            let matches = may_be_live && observation.seen.matches(write.value)
+                || may_have_expired && observation.seen.matches(None);
+            if matches && !visible.iter().any(|newer| self.replaces(newer, write, reader)) {
+                sources.push(Some(write.operation));
+            }
+        }
+        sources
+    }
+
+    /// Whether an operation certainly overwrote a slot.
+    pub(crate) fn overwrites(&self, operation: &Operation, slot: u8) -> bool {
+        let is_its = |write: &Write<'_>| write.operation.request.id == operation.request.id;
+        self.writes.iter().any(|write| is_its(write) && write.slot == slot && write.is_certain)
+    }
+
+    /// Whether the reader's node must know of a write.
+    pub(crate) fn reaches(&self, write: &Operation, reader: &Operation) -> bool {
+        write.precedes(reader)
+            && (self.health.is_one_server(write, reader) || reader.is_final && self.is_durable(write, reader))
+    }
+
+    /// Whether the key cannot change during the final reads, by expiry or by a write that timed out.
+    pub(crate) fn is_settled(&self) -> bool {
+        let Some(first) = self.operations.iter().find(|operation| operation.is_final) else { return false };
+        let may_still_run = |write: &Operation| {
+            !write.is_read() && !write.is_acknowledged() && first.start.us < write.start.us + REQUEST_US_MAX
+        };
+        !self.operations.iter().any(|operation| operation.has_ttl() || may_still_run(operation))
+    }
+
+    /// The most by which two sound clocks differ, with a margin for the tick.
+    pub(crate) fn skew_us(&self) -> u64 {
+        self.oracle.plan().shape.clock_offset_ms_max * 1_000 + 20_000
+    }
+
+    /// Whether some replica kept a write: either the region always had a complete replica, or none of
+    /// its nodes lost that part of its disk.
+    fn is_durable(&self, write: &Operation, reader: &Operation) -> bool {
+        let region = write.request.region;
+        let nodes = self.oracle.nodes();
+        let keeps = |node| nodes.keeps(node, Custody::Logged, (write.start.us, write.end.us), reader.end.us);
+        // A region without a ready replica forwards the write to another region.
+        let is_local = self.health.is_one_server(write, write);
+        let mut holders =
+            (0..self.oracle.plan().shape.regions.len()).filter(|other| *other == region || !is_local);
+        self.health.is_one_server_during(region, write.start.us, reader.end.us)
+            || holders.all(|holder| nodes.of_region(holder).all(keeps))
+    }
+
+    fn replaces(&self, newer: &Write<'_>, older: &Write<'_>, reader: &Operation) -> bool {
+        if !older.operation.precedes(newer.operation) {
+            return false;
+        }
+        // Within one generation the last writer wins across regions. A removal starts another
+        // generation or loses to a concurrent value, so it rules this out.
+        let wins_by_timestamp = || {
+            reader.is_final
+                && older.operation.end.us + self.skew_us() < newer.operation.start.us
+                && self.writes.iter().all(|write| write.value.is_some() && ttl_us(write.operation).is_none())
+                && self.health.are_clocks_sound(0, newer.operation.end.us)
+        };
+        self.health.is_one_server(older.operation, newer.operation) || wins_by_timestamp()
+    }
+
+    /// Whether a reader may find a write live, and whether it may find it expired.
+    fn lifetime(&self, write: &Operation, reader: &Operation) -> (bool, bool) {
+        let Some(ttl_us) = ttl_us(write) else { return (true, false) };
+        if !self.health.are_clocks_sound(write.start.us, reader.end.us) {
+            return (true, true);
+        }
+        let may_be_live = reader.start.us <= write.end.us + ttl_us + self.skew_us();
+        (may_be_live, write.start.us + ttl_us <= reader.end.us + self.skew_us())
+    }
+
+    fn may_be_discarded(&self, write: &Operation) -> bool {
+        let may_follow_delete = !write.is_delete() && self.deletes().any(|delete| !write.precedes(delete));
+        match self.key.family {
+            Family::ExpressSession => may_follow_delete,
+            Family::PhpSession => {
+                let last_read = self.earlier_on_connection(write).filter(|earlier| earlier.is_read()).last();
+                may_follow_delete && last_read.is_some_and(|read| read.reply != RedisReply::Nil)
+            }
+            _ => false,
+        }
+    }
+
+    fn earlier_on_connection(&self, operation: &Operation) -> impl Iterator<Item = &'a Operation> {
+        let request = operation.request;
+        let operations = self.operations.iter().copied();
+        operations.filter(move |other| {
+            other.request.connection == request.connection && other.request.id < request.id
+        })
+    }
+}
+
+impl Operation {
+    /// Whether it may give its key a TTL that runs out during the run.
+    pub(crate) fn has_ttl(&self) -> bool {
+        ttl_us(self).is_some()
+    }
+}
+
+fn ttl_us(operation: &Operation) -> Option<u64> {
+    match operation.request.command {
+        Command::Set(ttl_ms) | Command::SetIfAbsent(ttl_ms) => ttl_ms.map(|ms| ms * 1_000),
+        _ => None,
+    }
+}

@@ -1,0 +1,44 @@
+//! Redis clients in a region that has more nodes than replicas, so that some nodes forward commands.
+//!
+//! One node at a time loses power or freezes, so the region must behave like one Redis server throughout.
+
+use super::story::Story;
+use super::{Scenario, Scene};
+use crate::plan::{Fault, Level, Plan};
+
+pub(super) const SCENARIO: Scenario = Scenario {
+    name: "redis-failover",
+    sentence: "nodes of a four-node region crash and freeze in turn; Redis commands stay atomic and lose nothing",
+    scene: Scene::Drawn(plan),
+};
+
+const NODES: u16 = 4;
+const REPLICAS: u32 = 3;
+const FAULTS: u64 = 9;
+const FAULT_INTERVAL_MS: u64 = 6_000;
+
+fn plan(seed: u64, level: Level) -> Plan {
+    let mut story = Story::new(SCENARIO.name, seed, level);
+    let shape = story.settings();
+    shape.regions.truncate(2);
+    shape.regions[0].nodes = NODES;
+    shape.regions[1].nodes = 1;
+    shape.replicas_per_region = REPLICAS;
+    shape.clock_offsets_ms.truncate(usize::from(NODES) + 1);
+    story.users_work_throughout();
+    for number in 0..FAULTS {
+        let start_ms = 3_000 + number * FAULT_INTERVAL_MS;
+        let end_ms = start_ms + story.draw(1_200..2_500);
+        let node = story.any_node_of(0);
+        let fault = match number % 3 {
+            0 => Fault::PowerLoss { node, torn: false },
+            1 => Fault::Pause { node },
+            _ => {
+                let cut = story.any_cut();
+                story.either(Fault::RegionCut { region: 0, cut }, Fault::Pause { node })
+            }
+        };
+        story.at_ms(start_ms).until_ms(end_ms).goes_wrong(fault);
+    }
+    story.told()
+}
