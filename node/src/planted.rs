@@ -140,6 +140,12 @@ plants! {
         NewAddressIsNotHeard "new-address-is-not-heard" "A node is looked for where Raft has committed it, though it has told where it is (I17).",
         // Redis clients.
         LateSaveBeginsAnew "late-save-begins-anew" "A session that a Redis client saves after its logout begins anew (I28).",
+        StaleSaveIsStored "stale-save-is-stored" "The `if_seen_absent` rule stores a write whose connection read the deleted session (I28).",
+        AckSkipsReplicas "ack-skips-replicas" "A Redis write is acknowledged before the region's replicas have applied it (I29).",
+        ReadWithoutLease "read-without-lease" "A replica serves Redis reads after its lease has expired (I29).",
+        CommitSkipsVersionCheck "commit-skips-version-check" "An owner commits a write although the key has changed since it was read (I30).",
+        WatchIsIgnored "watch-is-ignored" "`EXEC` runs although a watched key has changed (I30).",
+        WriteWaitsForAllRegions "write-waits-for-all-regions" "A Redis write waits for a quorum in every region (I31).",
         // The change feed.
         FeedBeginsTooLate "feed-begins-too-late" "A change feed that is taken up from a cursor begins one write too late (I25).",
         FeedTellsTwice "feed-tells-twice" "The change feed tells what comes in although it has read it from the log (I25).",

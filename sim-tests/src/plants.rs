@@ -69,6 +69,12 @@ fn plan_of(plant: Plant, scenario: Option<&Scenario>, seed: u64) -> Plan {
         Plant::KeysLookAlike => Some("wrong-key"),
         Plant::NewAddressIsNotHeard => Some("most-nodes-move"),
         Plant::LateSaveBeginsAnew => Some("late-save"),
+        Plant::StaleSaveIsStored
+        | Plant::AckSkipsReplicas
+        | Plant::ReadWithoutLease
+        | Plant::CommitSkipsVersionCheck
+        | Plant::WatchIsIgnored
+        | Plant::WriteWaitsForAllRegions => Some("redis-failover"),
         _ => None,
     };
     let scene = scenario.or_else(|| scenarios::find(shows_in?).ok());

@@ -132,7 +132,7 @@ impl Client {
             let mut planner = self.planner();
             let mut decision = Decision::Commit(Vec::new());
             let has_changed = |(name, opened): &(&[u8], Opened<'_>)| {
-                watched.get(*name).is_some_and(|seen| *seen != opened.version())
+                watched.get(*name).is_some_and(|seen| *seen != opened.version() && !planted!(WatchIsIgnored))
             };
             result = match keys.iter().any(has_changed) {
                 true => Ok(None),

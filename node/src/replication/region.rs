@@ -51,7 +51,8 @@ impl RegionView {
     pub(crate) fn may_read(&self, partition: Partition, now: Duration) -> bool {
         // An outdated owner acknowledges writes without waiting for this node.
         let is_current = |route: &Route| route.is_served_here && !matches!(route.owner, Owner::Outdated(_));
-        now < self.leases.read_until && self.routes.get(usize::from(partition.0)).is_some_and(is_current)
+        (now < self.leases.read_until || planted!(ReadWithoutLease))
+            && self.routes.get(usize::from(partition.0)).is_some_and(is_current)
     }
 
     /// Whether this node is the only one of its region that writes the partition at `now`.

@@ -116,6 +116,7 @@ impl Planner<'_> {
         }
         if !key.exists() && !key.stored.exists
             || self.rules.logout_rule(key.name) != AfterDelete::IfSeenAbsent
+            || planted!(StaleSaveIsStored)
         {
             return None;
         }

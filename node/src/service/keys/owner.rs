@@ -191,7 +191,8 @@ impl Keys {
             let record =
                 self.coordinator.engine.read(*key).await?.map(|record| record.state).unwrap_or_default();
             // Under the lock only a replicated entry can have changed it, and that counts as concurrent.
-            if !(is_decided && was_held) && version(&record) != expected {
+            if !(is_decided && was_held) && version(&record) != expected && !planted!(CommitSkipsVersionCheck)
+            {
                 return Ok(Response::Conflict);
             }
             records.push(record);

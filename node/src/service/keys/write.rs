@@ -103,6 +103,7 @@ impl Keys {
     ) -> Result<Applied, Failure> {
         let engine = &self.coordinator.engine;
         let (level, durability) = policy.write_levels();
+        let level = if planted!(WriteWaitsForAllRegions) { Consistency::EachQuorum } else { level };
         let ack = level != Consistency::LocalOne;
         let options =
             ExecuteOptions { ack, limits: Some(self.record_limits.clone()), ..ExecuteOptions::default() };
@@ -138,7 +139,8 @@ impl Keys {
         }
         let engine = &self.coordinator.engine;
         let deadline = self.deadline();
-        let is_replicated = self.replication.wait_for_region(&unacknowledged.writes).await;
+        let is_replicated =
+            planted!(AckSkipsReplicas) || self.replication.wait_for_region(&unacknowledged.writes).await;
         if unacknowledged.needs_sync {
             engine.synced_block(unacknowledged.last_block).await?;
         } else if !is_replicated {
