@@ -1,10 +1,12 @@
 //! A RESP2 connection to one node.
 
 use std::io;
+use std::pin::Pin;
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 use sojourn_node::security::NodeTls;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -44,6 +46,11 @@ impl Connection {
     pub(in crate::full_level::clients) async fn ask(&mut self, line: &str) -> Option<RedisReply> {
         self.send(&format!("{line}\r\n")).await.ok()?;
         self.receive().await.ok().filter(|reply| !matches!(reply, RedisReply::Failed(_)))
+    }
+
+    /// Whether the node has closed an idle connection, as it does when it stops being ready.
+    pub(super) fn is_closed(&mut self) -> bool {
+        Pin::new(&mut self.0).poll_fill_buf(&mut Context::from_waker(Waker::noop())).is_ready()
     }
 
     pub(super) async fn send(&mut self, lines: &str) -> io::Result<()> {

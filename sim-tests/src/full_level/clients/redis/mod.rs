@@ -122,7 +122,9 @@ impl Pool {
         let start = node.starts();
         {
             let mut idle = self.idle.lock();
-            idle.retain(|pooled| pooled.node != node.id || pooled.start == start);
+            idle.retain_mut(|pooled| {
+                pooled.node != node.id || pooled.start == start && !pooled.connection.is_closed()
+            });
             if let Some(place) = idle.iter().position(|pooled| pooled.node == node.id) {
                 return Some(idle.remove(place));
             }
