@@ -1,5 +1,7 @@
 //! `sojourn-sim run`: many seeds.
 
+use sojourn_sim::plan::has_redis_workload;
+
 use sojourn_sim::prose::count;
 
 use crate::cli::args::RunArgs;
@@ -54,7 +56,9 @@ fn verdict(args: &RunArgs, tally: &Tally) -> Result<(), CliError> {
         return Err(CliError::Broken(format!("never observed to change anything: {}", missing.join(", "))));
     }
     let missing: Vec<&str> = tally.coverage.missing_redis(tally.level).map(|class| class.name()).collect();
-    if !missing.is_empty() {
+    let has_redis_clients =
+        has_redis_workload(&source::drawn(args.seed_base, tally.level, args.scenario.as_deref())?);
+    if has_redis_clients && !missing.is_empty() {
         return Err(CliError::Broken(format!(
             "no Redis write was acknowledged under: {}",
             missing.join(", ")
