@@ -8,7 +8,7 @@ use sojourn_proto::cluster::v1::DiskKey;
 use crate::redis::Redis;
 use crate::support::Authority;
 use crate::support::daemon::{Daemon, Running};
-use crate::support::nodes::{World, free_address, until};
+use crate::support::nodes::{World, free_address};
 
 fn sojournd(arguments: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_sojournd")).args(arguments).output().unwrap()
@@ -138,8 +138,7 @@ async fn a_disk_gets_another_key_by_a_restart_and_keeps_its_sessions() {
     for (number, keys) in ["", &one, &from_one_to_two, &two].into_iter().enumerate() {
         with(keys);
         let mut running = Running(node.command().spawn().unwrap());
-        until("up", async || tokio::net::TcpStream::connect(&address).await.is_ok()).await;
-        let mut redis = Redis::connect(&address).await;
+        let mut redis = Redis::connect_when_ready(&address).await;
         for earlier in 0..number {
             redis.assert_all(&[(&format!("GET {earlier}"), "kept")]).await;
         }

@@ -23,6 +23,17 @@ impl Redis {
     pub(crate) async fn connect(address: &str) -> Self {
         Self(BufReader::new(TcpStream::connect(address).await.unwrap()))
     }
+
+    /// Connects to a process that is starting. Until it is ready, it replies `LOADING` or closes the connection.
+    pub(crate) async fn connect_when_ready(address: &str) -> Self {
+        let ping = async || {
+            let mut stream = TcpStream::connect(address).await?;
+            stream.write_all(b"PING\r\n").await?;
+            stream.read_u8().await
+        };
+        until("ready", async || matches!(ping().await, Ok(b'+'))).await;
+        Self::connect(address).await
+    }
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Redis<S> {

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::{DecodeError, DecodeLimits, VERSION, excerpt};
+use super::{DecodeError, DecodeLimits, VERSION, VERSION_WITH_GENERATION, excerpt};
 use crate::session::laws::history::{CREATED_MS, World, birth, history, merged, origin};
 use crate::session::view::Content;
 use crate::session::{
@@ -222,9 +222,12 @@ fn records_beyond_the_limits_are_refused() {
 #[test]
 fn another_version_is_named() {
     let mut bytes = fragment_of_one_attribute().encode().to_vec();
-    bytes[0] = bytes[0] & 0x0f | (VERSION + 1) << 4;
+    bytes[0] = bytes[0] & 0x0f | (VERSION_WITH_GENERATION + 1) << 4;
     let refused = decode(&bytes.into()).unwrap_err();
-    assert_eq!(refused, DecodeError::Version { found: VERSION + 1, expected: VERSION });
+    assert_eq!(
+        refused,
+        DecodeError::Version { found: VERSION_WITH_GENERATION + 1, expected: VERSION_WITH_GENERATION }
+    );
 }
 
 #[test]

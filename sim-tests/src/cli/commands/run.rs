@@ -1,7 +1,6 @@
 //! `sojourn-sim run`: many seeds.
 
 use sojourn_sim::plan::has_redis_workload;
-
 use sojourn_sim::prose::count;
 
 use crate::cli::args::RunArgs;

@@ -23,6 +23,7 @@ pub(in crate::core_level) struct Request {
 
 /// What is asked of the coordinator.
 #[derive(Clone)]
+#[allow(clippy::large_enum_variant, reason = "nearly every call is the large variant")]
 pub(in crate::core_level) enum Call {
     Session(Operation),
     LogOutEverywhere { principal: String, options: WriteOptions },
