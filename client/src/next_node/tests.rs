@@ -141,8 +141,9 @@ async fn it_ends_with_the_attempts_or_before_a_pause_that_would_pass_the_deadlin
     assert_eq!(asked(Limits { pauses, ..limits(5, None) }).await, 5);
     let deadline = runtime::now() + Duration::from_millis(200);
     assert!(asked(Limits { pauses, ..limits(u32::MAX, Some(deadline)) }).await > 2);
+    // Timers round up to a millisecond, so a pause that ends just before the deadline wakes at it.
     assert!(
-        began < runtime::now() && runtime::now() < deadline,
+        began < runtime::now() && runtime::now() <= deadline,
         "it waits between attempts, and not in vain"
     );
     assert_eq!(asked(limits(5, Some(runtime::now()))).await, 1, "no time is left for a second one");
