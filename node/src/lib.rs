@@ -39,6 +39,7 @@ pub mod placement;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
 mod probes;
+mod readiness;
 pub mod recover;
 pub mod redis;
 pub mod replication;

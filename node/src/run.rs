@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::FusedFuture;
-use tokio::sync::{Notify, watch};
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
@@ -17,15 +17,15 @@ use crate::api::{Api, ApiParts, Endings, Metrics, TokenEndpoints};
 use crate::audit::Audit;
 use crate::config::{Config, ConfigError, RedisConfig};
 use crate::console::{Console, ConsoleParts};
-use crate::engine::{ClockState, ClockVerdict, Engine, EngineConfig, EngineError};
+use crate::engine::{Engine, EngineConfig, EngineError};
 use crate::env::Environment;
 use crate::gate::Gate;
-use crate::membership::{Lobby, LocalNode, Members, MembershipError, MembershipWatch};
+use crate::membership::{Lobby, LocalNode, Members, MembershipError};
+use crate::readiness::{follow_readiness, follow_serving};
 use crate::redis::{RedisListener, RedisParts, RedisServer};
-use crate::replication::{Company, Replication};
+use crate::replication::Replication;
 use crate::security::keys::KeyError;
 use crate::security::{ClusterKey, NodeTls, Renewal, TlsError, read_password};
-use crate::session::ReplicaId;
 use crate::store::{Store, StoreError};
 use crate::telemetry::{Counters, Logs, Readiness};
 use crate::tokens::Tokens;
@@ -474,61 +474,4 @@ fn local_node(config: &Config, key: &ClusterKey) -> LocalNode {
         key_fingerprint: Some(key.fingerprint()),
         key_file: config.keys.cluster_key_file.display().to_string(),
     }
-}
-
-/// A node is ready while it takes calls by the membership, its clock is compared and not off, and
-/// its cluster key is the others'. After a start it first finds most of its region again,
-/// if that is there; what it loses later keeps it from nothing.
-fn follow_readiness(
-    own: ReplicaId,
-    mut membership: MembershipWatch,
-    (mut clock, mut company): (watch::Receiver<ClockVerdict>, watch::Receiver<Company>),
-    readiness: &Arc<Readiness>,
-    stopping: &CancellationToken,
-    env: &Environment,
-) {
-    let (readiness, stopping) = (readiness.clone(), stopping.clone());
-    let follow = async move {
-        loop {
-            let now = membership.borrow_and_update().clone();
-            let is_awaited = company.borrow_and_update().is_awaited;
-            let takes_calls = now.takes_calls(own) && now.foreign_key(own).is_none() && !is_awaited;
-            let clock_state = clock.borrow_and_update().state;
-            let is_clock_usable = !matches!(clock_state, ClockState::Off | ClockState::Waiting);
-            readiness.set(takes_calls && is_clock_usable && !stopping.is_cancelled());
-            tokio::select! {
-                () = stopping.cancelled() => break,
-                changed = membership.changed() => if changed.is_err() { break },
-                changed = clock.changed() => if changed.is_err() { break },
-                changed = company.changed() => if changed.is_err() { break },
-            }
-        }
-        readiness.set(false);
-    };
-    env.spawn.spawn("run.readiness", Box::pin(follow));
-}
-
-/// A node owns partitions only while it is ready and its disk takes writes.
-fn follow_serving(
-    readiness: &Readiness,
-    engine: Arc<Engine>,
-    replication: Arc<Replication>,
-    stopping: &CancellationToken,
-    env: &Environment,
-) {
-    let mut is_ready = readiness.watch();
-    let stopping = stopping.clone();
-    let follow = async move {
-        while !stopping.is_cancelled() {
-            let is_healthy = engine.health().is_ok();
-            replication.set_serving(*is_ready.borrow_and_update() && is_healthy);
-            tokio::select! {
-                () = stopping.cancelled() => {}
-                () = engine.failed(), if is_healthy => {}
-                changed = is_ready.changed() => if changed.is_err() { break },
-            }
-        }
-        replication.set_serving(false);
-    };
-    env.spawn.spawn("run.serving", Box::pin(follow));
 }
