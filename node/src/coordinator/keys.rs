@@ -67,7 +67,7 @@ impl Coordinator {
     }
 
     /// A key's status and its principal, from memory. [`Self::judge_key`] does the waiting.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn try_judge_key<'r>(
         &self,
         key: Key,
@@ -96,7 +96,7 @@ impl Coordinator {
     }
 
     /// What the session's validity means for a key.
-    #[inline]
+    #[inline(always)]
     fn key_status<'r>(
         &self,
         key: Key,

@@ -7,7 +7,7 @@ use super::progress::Loaded;
 use super::{Attempt, Coordinator, LiveRecord, Progress, Stop, Target, Wait};
 use crate::directory::{Ended, Policy};
 use crate::session::{
-    AuthView, IdVerdict, Key, Liveness, Register, Revocation, Rotation, SecretHash, SessionView,
+    AuthView, DecodeError, IdVerdict, Key, Liveness, Register, Revocation, Rotation, SecretHash, SessionView,
 };
 use crate::status::{Failure, REVOKE_REASON, Reason, WITH_NAMESPACE};
 
@@ -81,6 +81,7 @@ pub enum Denial {
 
 impl Coordinator {
     /// Decides whether a session may be used. It only waits for its principal's records, and changes nothing.
+    #[inline(always)]
     pub(super) fn check_validity<'r>(
         &self,
         view: &mut SessionView<'r>,
@@ -90,28 +91,10 @@ impl Coordinator {
         now_ms: u64,
         loaded: &Loaded,
     ) -> Attempt<Verdict<'r>> {
-        match view.liveness(now_ms) {
-            Liveness::Live => {}
-            Liveness::Expired if planted!(ExpiredIsUpdated) && matches!(purpose, Purpose::Write(_)) => {}
-            Liveness::Expired => return Ok(Err(Denial::Expired)),
-            Liveness::Revoked => return Ok(Err(Denial::revoked(view))),
-            Liveness::Partial => return Ok(Err(Denial::Partial)),
-        }
-        let id_replaced = match check_id(view.ids(), purpose, now_ms) {
-            Ok(id_replaced) => id_replaced,
-            Err(denial) => return Ok(Err(denial)),
+        let valid = match check_record(view, purpose, policy, now_ms)? {
+            Ok(valid) => valid,
+            denied => return Ok(denied),
         };
-
-        let created_ms = view.created().wall_ms();
-        if created_ms < policy.ended_before_ms && !planted!(NamespaceEndIsNotJudged) {
-            return Ok(Err(Denial::NamespaceEnded));
-        }
-        let policy_ends_ms = policy.tightened_ms(created_ms, view.last_seen_ms());
-        if policy_ends_ms.is_some_and(|ends_ms| now_ms >= ends_ms) {
-            return Ok(Err(Denial::Expired));
-        }
-
-        let valid = Valid { auth: view.take_login()?, id_replaced, policy_ends_ms };
         let Some(auth) = valid.auth.as_ref().filter(|auth| !auth.principal.is_empty()) else {
             return Ok(Ok(valid));
         };
@@ -177,6 +160,37 @@ impl Coordinator {
     pub async fn is_live(&self, target: Target, state: &Bytes, now_ms: u64) -> Result<bool, Failure> {
         Ok(self.denial(target.key, state, now_ms).await?.is_none())
     }
+}
+
+/// The part of [`Coordinator::check_validity`] that needs no principal, for callers that have already loaded it.
+#[inline(always)]
+pub(super) fn check_record<'r>(
+    view: &mut SessionView<'r>,
+    purpose: Purpose,
+    policy: &Policy,
+    now_ms: u64,
+) -> Result<Verdict<'r>, DecodeError> {
+    match view.liveness(now_ms) {
+        Liveness::Live => {}
+        Liveness::Expired if planted!(ExpiredIsUpdated) && matches!(purpose, Purpose::Write(_)) => {}
+        Liveness::Expired => return Ok(Err(Denial::Expired)),
+        Liveness::Revoked => return Ok(Err(Denial::revoked(view))),
+        Liveness::Partial => return Ok(Err(Denial::Partial)),
+    }
+    let id_replaced = match check_id(view.ids(), purpose, now_ms) {
+        Ok(id_replaced) => id_replaced,
+        Err(denial) => return Ok(Err(denial)),
+    };
+
+    let created_ms = view.created().wall_ms();
+    if created_ms < policy.ended_before_ms && !planted!(NamespaceEndIsNotJudged) {
+        return Ok(Err(Denial::NamespaceEnded));
+    }
+    let policy_ends_ms = policy.tightened_ms(created_ms, view.last_seen_ms());
+    if policy_ends_ms.is_some_and(|ends_ms| now_ms >= ends_ms) {
+        return Ok(Err(Denial::Expired));
+    }
+    Ok(Ok(Valid { auth: view.take_login()?, id_replaced, policy_ends_ms }))
 }
 
 /// Whether the presented ID is a replaced one within its grace period.

@@ -60,6 +60,8 @@ async fn the_end_of_all_of_a_user_and_that_of_a_namespace_both_hold() {
     node.get(&bobs).await.unwrap();
     let end_namespace = EndNamespaceRequest { namespace: "shop".into(), ..Default::default() };
     directory(&node).end_namespace(end_namespace).await.unwrap();
+    let list = ListSessionsRequest { namespace: "shop".into(), principal: "bob".into() };
+    assert_eq!(directory(&node).list_sessions(list).await.unwrap().into_inner().sessions, []);
     let (later, bobs_later) = (node.log_in("ada").await, node.log_in("bob").await);
     directory(&node).end_all_sessions(end_all("")).await.unwrap();
     for _ in 0..2 {

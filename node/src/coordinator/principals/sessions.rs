@@ -5,12 +5,13 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::coordinator::checks::{check_namespace, check_principal, check_reason};
+use crate::coordinator::validity::{Purpose, check_record};
 use crate::coordinator::{Coordinator, Deadline, Receipt, ReceiptWait, Target, Terms, WriteOptions};
 use crate::directory::{Entry, Principal};
 use crate::engine::Changes;
 use crate::env::Rng;
 use crate::replication::{Consistency, Doubt};
-use crate::session::{Key, Liveness, SecretHash, Session, SessionView};
+use crate::session::{Key, SecretHash, Session, SessionView};
 use crate::status::{Failure, Reason};
 
 /// A principal of a namespace.
@@ -90,17 +91,14 @@ impl Coordinator {
         let wait = deadline.left_to_wait(&*self.env.clock);
         let Ok(state) = self.find(self.by_key(entry.key), wait).await else { return Ok(Some(listed)) };
         let Some(state) = state else { return Ok(None) };
-        let view = SessionView::open(&state, &self.decode_limits)?;
-        if view.liveness(now_ms) != Liveness::Live {
+        let mut view = SessionView::open(&state, &self.decode_limits)?;
+        let policy = self.load_policy(of.namespace).await?;
+        let Ok(valid) = check_record(&mut view, Purpose::Inspect, &policy, now_ms)? else { return Ok(None) };
+        let Some(auth) = valid.auth.filter(|auth| auth.principal == of.principal) else { return Ok(None) };
+        if principal.ended_since(&entry.key, &auth.epoch_seen, policy.sessions_max(), now_ms).is_some() {
             return Ok(None);
         }
         (listed.created_at_ms, listed.last_seen_ms) = (view.created().wall_ms(), view.last_seen_ms());
-        let auth = view.login()?.filter(|auth| *auth.principal == *of.principal);
-        let Some(auth) = auth else { return Ok(None) };
-        let policy = self.load_policy(of.namespace).await?;
-        if principal.ended(&entry.key, &auth, policy.sessions_max(), now_ms).is_some() {
-            return Ok(None);
-        }
         listed.level = auth.level;
         Ok(Some(listed))
     }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use crate::coordinator::{Coordinator, Deadline};
+use crate::coordinator::validity::{Purpose, check_record};
+use crate::coordinator::{Coordinator, Deadline, Denial};
 use crate::directory::{Entry, Principal};
-use crate::session::{Key, Liveness, SessionView};
+use crate::session::{Key, SessionView};
 
 /// For how long a session may be listed and not be found, in milliseconds: it is listed
 /// before it is made, and its line may arrive before it does.
@@ -52,13 +53,15 @@ impl Coordinator {
     ) -> bool {
         let Ok(found) = self.find(self.by_key(entry.key), wait).await else { return false };
         let Some(state) = found else { return now_ms > entry.login_ms.saturating_add(NOT_FOUND_MS_MAX) };
-        let Ok(view) = SessionView::open(&state, &self.decode_limits) else { return false };
-        match view.liveness(now_ms) {
-            Liveness::Expired | Liveness::Revoked => true,
-            Liveness::Partial => false,
-            // One that is somebody else's by now, or nobody's yet, is none to end.
-            Liveness::Live => view.login().ok().flatten().is_some_and(|auth| {
-                *auth.principal == *name && principal.ended(&entry.key, &auth, 0, now_ms).is_some()
+        let Ok(mut view) = SessionView::open(&state, &self.decode_limits) else { return false };
+        let Ok(policy) = self.load_policy(view.namespace()).await else { return false };
+        match check_record(&mut view, Purpose::Inspect, &policy, now_ms) {
+            Err(_) | Ok(Err(Denial::Partial)) => false,
+            Ok(Err(_)) => true,
+            // A session that belongs to another principal by now, or to none yet, must not be ended.
+            Ok(Ok(valid)) => valid.auth.is_some_and(|auth| {
+                auth.principal == name
+                    && principal.ended_since(&entry.key, &auth.epoch_seen, 0, now_ms).is_some()
             }),
         }
     }
