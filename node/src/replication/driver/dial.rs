@@ -13,13 +13,13 @@ use super::link::LinkEnd;
 use super::{Shared, hello};
 use crate::env::Rng;
 use crate::membership::{Node, NodeState};
-use crate::replication::core::{Event, Topology};
+use crate::replication::core::{Event, GONE_AFTER, Topology};
 use crate::replication::fetch::{FetchError, Wanted};
 use crate::security::PeerIdentity;
 use crate::session::ReplicaId;
 use crate::transport::PeerExpectation;
 
-/// A link that lasted this long is dialled again without a long wait.
+/// A link to another region that lasted this long is dialed again without backoff.
 const STABLE: Duration = Duration::from_secs(10);
 
 impl Shared {
@@ -55,7 +55,11 @@ impl Shared {
                 () = self.stopping.cancelled() => return,
                 end = self.dial(&node) => end,
             };
-            if self.env.clock.monotonic().saturating_sub(began) >= STABLE {
+            // Neighbors that stay unlinked for `GONE_AFTER` each continue alone, so one broken connection must not cost
+            // the backoff of an earlier outage.
+            let is_neighbor = self.member(self.me.replica).is_some_and(|own| own.region == node.region);
+            let stable = if is_neighbor { GONE_AFTER } else { STABLE };
+            if self.env.clock.monotonic().saturating_sub(began) >= stable {
                 wait_ms = min_ms;
             }
             tracing::debug!(peer = %peer, reason = %end, wait_ms, "not linked");
