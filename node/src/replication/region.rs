@@ -48,6 +48,7 @@ impl RegionView {
     }
 
     /// Whether this node's replica has every acknowledged write of the partition at `now`.
+    #[inline]
     pub(crate) fn may_read(&self, partition: Partition, now: Duration) -> bool {
         // An outdated owner acknowledges writes without waiting for this node.
         let is_current = |route: &Route| route.is_served_here && !matches!(route.owner, Owner::Outdated(_));

@@ -246,9 +246,9 @@ impl Core {
 
     fn change_topology(&mut self, topology: Topology, context: &mut Context<'_>) {
         let known_version = self.topology.layout_version();
-        let is_new_layout = topology.serving_version() != self.topology.serving_version();
+        let is_new_placement = topology.placement() != self.topology.placement();
         self.topology = topology;
-        self.sync_neighbors(is_new_layout, context.now);
+        self.sync_neighbors(is_new_placement, context.now);
         if self.topology.layout_version() > known_version {
             self.held_elsewhere.clear();
             self.announce_layout(context);

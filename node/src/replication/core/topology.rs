@@ -17,6 +17,17 @@ pub struct Topology {
     /// The regions of all nodes that are not removed, this one included.
     nodes: BTreeMap<ReplicaId, String>,
     layout: Arc<Layout>,
+    placement: u64,
+}
+
+/// The order of the replicas counts, because the first one owns the partition. No replica has the ID 0.
+fn hash_placement(layout: &Layout, region: &str) -> u64 {
+    let mut bytes = Vec::new();
+    for regions in &layout.partitions {
+        let replicas = regions.get(region).into_iter().flatten().map(|replica| replica.0);
+        bytes.extend(replicas.chain([0]).flat_map(u16::to_le_bytes));
+    }
+    xxh3_64(&bytes)
 }
 
 impl Topology {
@@ -30,7 +41,8 @@ impl Topology {
             .map(|node| (node.replica, node.region.clone()))
             .collect();
         let region = nodes.get(&me.replica).cloned().unwrap_or_default();
-        Self { me, region, nodes, layout: membership.layout.clone() }
+        let placement = hash_placement(&membership.layout, &region);
+        Self { me, region, nodes, layout: membership.layout.clone(), placement }
     }
 
     /// This node and its start.
@@ -66,6 +78,11 @@ impl Topology {
     /// The version of the layout that serves.
     pub(super) fn serving_version(&self) -> u64 {
         self.layout.version
+    }
+
+    /// A hash of the replicas that serve each partition in this region. Changes in other regions leave it as it is.
+    pub(super) fn placement(&self) -> u64 {
+        self.placement
     }
 
     pub(in crate::replication) fn layout(&self) -> Arc<Layout> {
@@ -168,6 +185,6 @@ pub(super) fn rendezvous(
 impl Topology {
     pub(super) fn for_test(me: Origin, nodes: BTreeMap<ReplicaId, String>, layout: Arc<Layout>) -> Self {
         let region = nodes[&me.replica].clone();
-        Self { me, region, nodes, layout }
+        Self { placement: hash_placement(&layout, &region), me, region, nodes, layout }
     }
 }

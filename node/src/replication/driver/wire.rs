@@ -86,6 +86,7 @@ pub(super) fn encode(message: Message) -> pb::Frame {
             respected_claim: grant.respected_claim,
             claim: grant.claim,
             layout_version: grant.layout_version,
+            placement: grant.placement,
             held: vectors::encode(&grant.held).into(),
         }),
         Message::Seen(seen) => Kind::Seen(pb::Seen { partitions: vectors::encode(&seen).into() }),
@@ -136,6 +137,7 @@ pub(super) fn decode(frame: pb::Frame) -> Result<Inbound, FrameError> {
             respected_claim: grant.respected_claim,
             claim: grant.claim,
             layout_version: grant.layout_version,
+            placement: grant.placement,
             held: vectors::decode(grant.held).map_err(|_| FrameError)?,
         }),
         Kind::Seen(pb::Seen { partitions }) => {

@@ -72,6 +72,8 @@ pub struct LeaseGrant {
     pub claim: u64,
     /// The version of the layout that serves at the sender.
     pub layout_version: u64,
+    /// A hash of that layout's replicas in this region.
+    pub placement: u64,
     /// What the sender holds of the region's writes, as far as it has changed since the last grant on this link.
     pub held: PartitionVectors,
 }
@@ -103,7 +105,7 @@ pub(super) struct Leases {
     next_renewal: Duration,
     /// Since the start or the last pause.
     awake_since: Duration,
-    /// Until then nodes may hold leases from an earlier start of this node, or under an earlier layout.
+    /// Until then nodes may hold leases from an earlier start of this node, or under an earlier placement.
     unknown_leases_until: Duration,
 }
 
@@ -190,14 +192,14 @@ impl Core {
         state
     }
 
-    /// Follows the topology. Leases under another layout say nothing about this one.
-    pub(super) fn sync_neighbors(&mut self, is_new_layout: bool, now: Duration) {
+    /// Follows the topology. Leases under another placement of this region say nothing about this one.
+    pub(super) fn sync_neighbors(&mut self, is_new_placement: bool, now: Duration) {
         let topology = &self.topology;
         let is_neighbor = |id: &ReplicaId| topology.region_of(*id) == Some(topology.region());
         self.leases.neighbors.retain(|id, _| is_neighbor(id));
         for id in topology.peers().into_iter().filter(is_neighbor) {
             let neighbor = self.leases.neighbors.entry(id).or_default();
-            if is_new_layout {
+            if is_new_placement {
                 neighbor.listed.clear();
                 neighbor.lease = None;
                 neighbor.pending.iter_mut().for_each(|(grant, _)| grant.until = Duration::ZERO);
@@ -349,6 +351,7 @@ impl Core {
             respected_claim,
             claim: self.leases.claim,
             layout_version: self.topology.serving_version(),
+            placement: self.topology.placement(),
             held,
         };
         context.send(to, Message::LeaseGrant(grant));
@@ -379,15 +382,17 @@ impl Core {
         let own_claim = self.leases.claim;
         let Some(neighbor) = self.leases.neighbors.get_mut(&from) else { return };
         let requested_at = Duration::from_micros(grant.requested_us).min(context.now);
-        // Under an older layout the grantor may still write partitions that it no longer owns, unless it claims nothing.
-        let is_same_layout =
-            grant.layout_version == version || grant.layout_version < version && grant.claim == 0;
-        let until = if grant.is_granted && is_same_layout { requested_at + LEASE } else { Duration::ZERO };
+        // Neighbors may learn of a layout at different times, and most layouts change only one region.
+        let is_same_placement =
+            grant.layout_version == version || grant.placement == self.topology.placement();
+        // Under an older placement the grantor may still write partitions that it no longer owns, unless it claims nothing.
+        let is_compatible = is_same_placement || grant.layout_version < version && grant.claim == 0;
+        let until = if grant.is_granted && is_compatible { requested_at + LEASE } else { Duration::ZERO };
         neighbor.note_claim(grant.claim);
         neighbor.is_gone = false;
         neighbor.asked_since = None;
         // A grantor that lags behind the layout is the one that has to yield.
-        if grant.layout_version >= version {
+        if is_same_placement || grant.layout_version > version {
             neighbor.behind_since.get_or_insert(context.now);
         }
         let next = Grant { until, respected_claim: grant.respected_claim, is_withdrawal: grant.claim == 0 };

@@ -4,13 +4,17 @@ use super::*;
 use crate::env::Rng;
 use crate::replication::ReplicationConfig;
 use crate::replication::core::Event;
-use crate::replication::core::harness::{Net, origin};
+use crate::replication::core::harness::{Net, layout, origin};
 
 const NODES: [u16; 3] = [1, 2, 3];
 const PARTITION: Partition = Partition(0);
 
 fn region(seed: u64) -> Net {
-    let mut net = Net::new(seed, &[3], &ReplicationConfig::default());
+    cluster(seed, &[3])
+}
+
+fn cluster(seed: u64, regions: &[u16]) -> Net {
+    let mut net = Net::new(seed, regions, &ReplicationConfig::default());
     net.connect_all();
     for node in NODES {
         net.event(node, Event::Serving(true));
@@ -56,6 +60,28 @@ fn the_next_replica_takes_over_from_a_paused_owner_and_hands_back() {
     net.stuck.clear();
     use_for(&mut net, Duration::from_secs(1));
     assert_eq!((writers(&net), readers(&net)), (vec![1], vec![1, 2, 3]));
+}
+
+#[test]
+fn a_layout_that_changes_only_another_region_keeps_the_leases() {
+    let mut net = cluster(1, &[3, 2]);
+    net.learn(1, &layout(9, &[&[1, 2, 3], &[5]]));
+    assert_eq!((writers(&net), readers(&net)), (vec![1], vec![1, 2, 3]));
+    // The other two nodes still have the old layout.
+    use_for(&mut net, Duration::from_secs(1));
+    assert_eq!((writers(&net), readers(&net)), (vec![1], vec![1, 2, 3]));
+}
+
+#[test]
+fn a_new_order_of_replicas_voids_the_leases() {
+    let mut net = region(1);
+    net.learn(2, &layout(9, &[&[2, 1, 3]]));
+    assert_eq!(readers(&net), [1, 3]);
+    for _ in 0..100 {
+        use_for(&mut net, Duration::from_millis(10));
+        let may_write = |node: u16| net.now < net.nodes[&node].core.lease_state().write_until;
+        assert!(!(may_write(1) && may_write(2)), "each node is the owner in its own layout");
+    }
 }
 
 #[test]
