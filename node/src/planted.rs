@@ -144,6 +144,8 @@ plants! {
         AckSkipsReplicas "ack-skips-replicas" "A Redis write is acknowledged before the region's replicas have applied it (I29).",
         ReadWithoutLease "read-without-lease" "A replica serves Redis reads after its lease has expired (I29).",
         CommitSkipsVersionCheck "commit-skips-version-check" "An owner commits a write although the key has changed since it was read (I30).",
+        KeyLockIsIgnored "key-lock-is-ignored" "A transaction gets the lock of a key that another one holds (I30).",
+        MergeIgnoresGenerations "merge-ignores-generations" "A write from before a delete is merged into the key's next generation (I28).",
         WatchIsIgnored "watch-is-ignored" "`EXEC` runs although a watched key has changed (I30).",
         WriteWaitsForAllRegions "write-waits-for-all-regions" "A Redis write waits for a quorum in every region (I31).",
         // The change feed.

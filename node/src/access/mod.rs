@@ -7,6 +7,7 @@ mod renewal;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 
@@ -31,6 +32,8 @@ const DONE: &str = "OK";
 /// The grants that are in force, and how fast each client calls.
 pub struct Access {
     grants: RwLock<Option<Arc<Grants>>>,
+    /// Spares each request the lock while there are no grants. Grants are replaced, but never removed.
+    has_grants: AtomicBool,
     paces: Mutex<HashMap<Arc<str>, Arc<Pace>>>,
     audit: Option<Arc<Audit>>,
     clock: Arc<dyn Clock>,
@@ -49,13 +52,15 @@ impl Access {
     /// With these grants and this audit log, or without.
     #[must_use]
     pub fn new(grants: Option<Grants>, audit: Option<Arc<Audit>>, clock: Arc<dyn Clock>) -> Arc<Self> {
+        let has_grants = AtomicBool::new(grants.is_some());
         let grants = RwLock::new(grants.map(Arc::new));
-        Arc::new(Self { grants, paces: Mutex::default(), audit, clock })
+        Arc::new(Self { grants, has_grants, paces: Mutex::default(), audit, clock })
     }
 
     /// Puts other grants in force, for all calls from now on.
     pub fn renew(&self, grants: Grants) {
         *self.grants.write() = Some(Arc::new(grants));
+        self.has_grants.store(true, Ordering::Release);
         self.record(Entry { method: "grants".to_owned(), outcome: DONE.to_owned(), ..Entry::default() });
     }
 
@@ -231,7 +236,7 @@ impl Caller {
 
     /// The client and the grants that it is judged by; none if it may do everything.
     fn judged(&self) -> Option<(&str, Arc<Grants>)> {
-        let client = self.client.as_deref()?;
+        let client = self.client.as_deref().filter(|_| self.access.has_grants.load(Ordering::Acquire))?;
         Some((client, self.access.grants.read().clone()?))
     }
 }

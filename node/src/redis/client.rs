@@ -7,7 +7,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::channels::Channels;
-use super::commands::{Command, audit_name};
+use super::commands::Command;
 use super::discards::DiscardLog;
 use super::error::{Answer, LOADING, error};
 use super::events::Events;
@@ -78,10 +78,10 @@ impl Client {
         self.shared.namespaces.get(self.database as usize).map_or("", String::as_str)
     }
 
-    /// Admits one command.
+    /// Admits one command. `audit_name` is its name in upper case.
     #[inline]
-    pub(super) fn permit(&self, command: &'static str, role: Role) -> Answer<Permit<'_>> {
-        Ok(Permit::request(&self.caller, audit_name(command), role, self.namespace())?)
+    pub(super) fn permit(&self, audit_name: &'static str, role: Role) -> Answer<Permit<'_>> {
+        Ok(Permit::request(&self.caller, audit_name, role, self.namespace())?)
     }
 
     #[inline]
@@ -97,7 +97,7 @@ impl Client {
     }
 
     pub(super) fn count(&self, command: Command, reply: &Reply) {
-        self.shared.keys.counters().redis().add_command(command.index, matches!(reply, Reply::Error(_)));
+        self.shared.keys.counters().redis().tally().add(command.index, matches!(reply, Reply::Error(_)));
     }
 
     /// Reports what a committed transaction did.

@@ -62,7 +62,7 @@ impl Events {
                 Ok(key.exists().then(|| key.ends_at_ms()))
             };
             let access = KeyAccess { writes: false, looks_up: false, locks_first: false };
-            let Ok(permit) = client.permit("pttl", Role::Read) else { continue };
+            let Ok(permit) = client.permit("PTTL", Role::Read) else { continue };
             match client.transact(&permit, [name.clone()], (access, None), &Watched::new(), read).await {
                 Ok(Some(None)) => self.emit(database, &name, EXPIRED),
                 Ok(Some(Some(None))) => {}

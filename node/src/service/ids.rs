@@ -89,7 +89,7 @@ pub(super) fn check_adopted_id(id: &str, allowed: bool) -> Result<(), Failure> {
 }
 
 fn check_characters(field: &str, id: &str, least: usize) -> Result<(), Failure> {
-    if (least..=ID_BYTES_MAX).contains(&id.len()) && has_id_characters(id) {
+    if (least..=ID_BYTES_MAX).contains(&id.len()) && has_id_characters(id.as_bytes()) {
         return Ok(());
     }
     Err(Failure::field(

@@ -60,7 +60,8 @@ impl Service {
             replication: replication.clone(),
             access,
             key_secret: *key_secret,
-            id_secrets: id_keys.session_secrets(),
+            id_secrets: id_secrets.clone(),
+            id_seal: id_seal.clone(),
         });
         Self { coordinator, replication, id_secrets, id_seal, keys }
     }

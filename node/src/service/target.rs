@@ -11,11 +11,12 @@ use crate::session::{Key, SecretHash};
 use crate::status::Failure;
 
 /// Secrets of [`Key::derive`].
+#[derive(Clone)]
 pub(super) struct IdSecrets {
     /// For new sessions.
-    current: [u8; 32],
+    pub(super) current: [u8; 32],
     /// For sessions that began with another one.
-    others: Vec<[u8; 32]>,
+    pub(super) others: Vec<[u8; 32]>,
 }
 
 impl IdSecrets {
@@ -23,7 +24,7 @@ impl IdSecrets {
         Self { current, others }
     }
 
-    fn all(&self) -> impl Iterator<Item = &[u8; 32]> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &[u8; 32]> {
         std::iter::once(&self.current).chain(&self.others)
     }
 

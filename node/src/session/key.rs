@@ -55,10 +55,14 @@ impl Key {
     /// Derives the key of a session.
     #[must_use]
     pub fn derive(secret: &[u8; 32], namespace: &str, session_id: &str) -> Self {
+        Self::derive_from_bytes(secret, namespace, session_id.as_bytes())
+    }
+
+    pub(crate) fn derive_from_bytes(secret: &[u8; 32], namespace: &str, session_id: &[u8]) -> Self {
         let mut key = [0; 16];
         let mut input = Input::from_slice(namespace.as_bytes());
         input.push(0);
-        input.extend_from_slice(session_id.as_bytes());
+        input.extend_from_slice(session_id);
         key[..2].copy_from_slice(&locator(&input));
         key[2..].copy_from_slice(&blake3::keyed_hash(secret, &input).as_bytes()[..14]);
         Self(key)

@@ -15,9 +15,9 @@ pub const SECRET_BYTES: usize = 16;
 pub(crate) const SEPARATOR: char = '~';
 
 /// Whether all characters are visible ASCII, and none is the separator, which is the last of these.
-pub(crate) fn has_id_characters(id: &str) -> bool {
+pub(crate) fn has_id_characters(id: &[u8]) -> bool {
     // Without an early end, many bytes are checked at a time.
-    id.bytes().fold(true, |valid, byte| valid & (b'!'..SEPARATOR as u8).contains(&byte))
+    id.iter().fold(true, |valid, byte| valid & (b'!'..SEPARATOR as u8).contains(byte))
 }
 
 /// Stands for a secret in the record: a keyed hash, so that nothing on a disk or on a

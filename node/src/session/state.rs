@@ -126,6 +126,7 @@ impl Session {
     /// Joins a state or fragment of the same session. A higher generation wins whole.
     pub fn merge(&mut self, other: Self) {
         match other.birth.generation.cmp(&self.birth.generation) {
+            Ordering::Less if planted!(MergeIgnoresGenerations) => {}
             Ordering::Less => return,
             Ordering::Greater => return *self = other,
             Ordering::Equal => {}

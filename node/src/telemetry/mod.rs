@@ -17,6 +17,7 @@ pub use events::{LogEvent, LogEvents};
 pub use logs::Logs;
 pub use machine::{cores, record_bytes};
 pub use readiness::Readiness;
+pub(crate) use redis::CommandTally;
 pub use redis::{CommandCount, ConnectionCounts, DiscardRule, RedisCounters};
 pub use traces::{TraceParent, Traces};
 

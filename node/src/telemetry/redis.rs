@@ -60,6 +60,40 @@ struct CommandCounter {
     errors: AtomicU64,
 }
 
+/// Counts a run of the same command with one atomic operation, because all threads share the counters.
+pub(crate) struct CommandTally<'a> {
+    counters: &'a [CommandCounter],
+    index: usize,
+    calls: u64,
+}
+
+impl CommandTally<'_> {
+    #[inline]
+    pub(crate) fn add(&mut self, index: usize, has_failed: bool) {
+        if index != self.index {
+            self.flush();
+            self.index = index;
+        }
+        self.calls += 1;
+        if has_failed && let Some(counter) = self.counters.get(index) {
+            counter.errors.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn flush(&mut self) {
+        let calls = std::mem::take(&mut self.calls);
+        if let Some(counter) = self.counters.get(self.index).filter(|_| calls > 0) {
+            counter.calls.fetch_add(calls, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for CommandTally<'_> {
+    fn drop(&mut self) {
+        self.flush();
+    }
+}
+
 /// What the Redis front end has done since the start.
 #[derive(Debug, Default)]
 pub struct RedisCounters {
@@ -86,13 +120,10 @@ impl RedisCounters {
         self.commands.get_or_init(|| names.map(counter).collect());
     }
 
+    /// Starts to count commands. They are visible once the tally is dropped.
     #[inline]
-    pub(crate) fn add_command(&self, index: usize, has_failed: bool) {
-        let Some(counter) = self.commands.get().and_then(|all| all.get(index)) else { return };
-        counter.calls.fetch_add(1, Ordering::Relaxed);
-        if has_failed {
-            counter.errors.fetch_add(1, Ordering::Relaxed);
-        }
+    pub(crate) fn tally(&self) -> CommandTally<'_> {
+        CommandTally { counters: self.commands.get().map_or(&[], Vec::as_slice), index: 0, calls: 0 }
     }
 
     /// The commands that were called at least once.

@@ -48,10 +48,10 @@ impl Connection {
 }
 
 impl Client {
-    pub(in crate::redis) fn of_channels(&self, name: &'static str, parts: &[Bytes]) -> Answer {
-        self.permit(name, Role::App)?;
+    pub(in crate::redis) fn of_channels(&self, command: Command, parts: &[Bytes]) -> Answer {
+        self.permit(command.audit_name(), Role::App)?;
         let channels = &self.shared.channels;
-        match (name, parts) {
+        match (command.spec().name, parts) {
             ("publish", [channel, message]) if channel.len() + message.len() > Broadcast::BYTES_MAX => error(
                 format!("ERR a message and its channel name are limited to {} bytes", Broadcast::BYTES_MAX),
             ),
@@ -64,7 +64,7 @@ impl Client {
                 }
                 _ => error(format!("ERR unknown subcommand '{}' of PUBSUB", text(action))),
             },
-            (_, []) => wrong_count(name),
+            (name, []) => wrong_count(name),
         }
     }
 }

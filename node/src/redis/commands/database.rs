@@ -31,27 +31,27 @@ impl Client {
             "keys" => self.keys(args[1]).await,
             "scan" => self.scan(args[1], &args[2..]).await,
             "dbsize" => {
-                let keys = self.shared.keys.count(&self.permit(name, Role::Read)?).await?.keys();
+                let keys = self.shared.keys.count(&self.permit("DBSIZE", Role::Read)?).await?.keys();
                 Ok(Reply::Integer(i64::try_from(keys).unwrap_or(i64::MAX)))
             }
             "script" => self.of_script_cache(args),
             "info" => self.info(&args[1..]).await,
             _ if !is_flush_mode(&args[1..]) => error(SYNTAX),
-            "flushdb" => self.flush(name, self.database..self.database + 1).await,
-            _ => self.flush(name, 0..DATABASES).await,
+            "flushdb" => self.flush("FLUSHDB", self.database..self.database + 1).await,
+            _ => self.flush("FLUSHALL", 0..DATABASES).await,
         }
     }
 
-    async fn flush(&self, name: &'static str, databases: std::ops::Range<u32>) -> Answer {
+    async fn flush(&self, audit_name: &'static str, databases: std::ops::Range<u32>) -> Answer {
         let clients: Vec<Self> = databases.map(|database| self.in_database(database)).collect();
         let permits: Vec<Permit<'_>> =
-            clients.iter().map(|client| client.permit(name, Role::Admin)).collect::<Answer<_>>()?;
+            clients.iter().map(|client| client.permit(audit_name, Role::Admin)).collect::<Answer<_>>()?;
         futures::future::try_join_all(permits.iter().map(|permit| self.shared.keys.flush(permit))).await?;
         Ok(Reply::OK)
     }
 
     async fn keys(&self, pattern: &[u8]) -> Answer {
-        let permit = self.permit("keys", Role::Export)?;
+        let permit = self.permit("KEYS", Role::Export)?;
         let mut keys = Vec::new();
         let mut after = None;
         loop {
@@ -84,7 +84,7 @@ impl Client {
                 _ => return error(SYNTAX),
             }
         }
-        let permit = self.permit("scan", Role::Export)?;
+        let permit = self.permit("SCAN", Role::Export)?;
         let (names, last) = self.list(&permit, pattern, (cursor > 0).then(|| last_of(cursor)), count).await?;
         Ok(Reply::Array(vec![Reply::bulk(last.map_or(0, cursor_of).to_string()), Reply::Array(names)]))
     }

@@ -129,7 +129,7 @@ impl Client {
 
     /// How many keys of this database each logout rule covered when they were created.
     async fn logout_rules(&self) -> Answer<String> {
-        let counted = self.shared.keys.count(&self.permit("info", Role::Read)?).await?;
+        let counted = self.shared.keys.count(&self.permit("INFO", Role::Read)?).await?;
         let [unrecorded, by_rule @ ..] = counted.keys_by_tag;
         let mut text = "# Logout_rules\r\n".to_owned();
         for (rule, keys) in RULES_BY_TAG.into_iter().zip(by_rule) {

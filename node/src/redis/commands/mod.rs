@@ -20,7 +20,7 @@ use bytes::Bytes;
 pub(super) use info::info_while_starting;
 pub(super) use multi::Multi;
 pub(super) use scripts::Evaluation;
-pub(super) use table::{COMMANDS, Command, KeyCommand, Kind, audit_name};
+pub(super) use table::{COMMANDS, Command, KeyCommand, Kind};
 
 use super::error::Answer;
 use super::protocol::{Reply, Version};

@@ -79,7 +79,7 @@ impl Multi {
             )),
             Kind::Subscription => error("ERR Command not allowed inside a transaction"),
             // Each command counts against the rate limit. `EXEC` checks the grants again, in the database of that moment.
-            Kind::Keys(on_keys) => client.permit(command.spec().name, on_keys.role()).map(drop),
+            Kind::Keys(on_keys) => client.permit(command.audit_name(), on_keys.role()).map(drop),
             _ => Ok(()),
         };
         match admitted {
@@ -123,7 +123,7 @@ impl Connection {
                 "ERR a connection may watch at most {WATCHED_KEYS_MAX} keys with {BYTES_MAX} bytes of names"
             ));
         }
-        let permit = self.client.permit("watch", Role::Read)?;
+        let permit = self.client.permit("WATCH", Role::Read)?;
         let versions = self.client.versions(&permit, names.iter().cloned().collect()).await?;
         let watched = self.multi.watched.entry(self.client.database).or_default();
         for (name, version) in versions {
@@ -136,7 +136,7 @@ impl Connection {
         let mut watched_here = watched.remove(&self.client.database).unwrap_or_default();
         for (database, seen) in watched {
             let client = self.client.in_database(database);
-            if client.versions(&client.permit("exec", Role::Read)?, seen.keys().cloned().collect()).await?
+            if client.versions(&client.permit("EXEC", Role::Read)?, seen.keys().cloned().collect()).await?
                 != seen
             {
                 return Ok(Reply::NilArray);
@@ -148,7 +148,7 @@ impl Connection {
                 |(command, _): &Queued| matches!(command.kind, Kind::Database) || command.name == "select";
             let atomic = commands.iter().position(splits).unwrap_or(commands.len());
             let mut results = match self
-                .run_atomically("exec", &commands[..atomic], &std::mem::take(&mut watched_here))
+                .run_atomically("EXEC", &commands[..atomic], &std::mem::take(&mut watched_here))
                 .await
             {
                 Ok(Some(results)) => results.into_iter(),
@@ -174,14 +174,14 @@ impl Connection {
     /// Runs one command as a transaction of its own.
     pub(in crate::redis) async fn run_alone(&mut self, command: Command, parts: &[Bytes]) -> Answer {
         let replies =
-            self.run_atomically(command.spec().name, &[(command, parts.to_vec())], &Watched::new()).await?;
+            self.run_atomically(command.audit_name(), &[(command, parts.to_vec())], &Watched::new()).await?;
         Ok(replies.and_then(|mut replies| replies.pop()).unwrap_or(Reply::Nil))
     }
 
     /// The replies of the commands on keys and of the scripts. `None`: a watched key has changed.
     async fn run_atomically(
         &mut self,
-        name: &'static str,
+        audit_name: &'static str,
         commands: &[Queued],
         watched: &Watched,
     ) -> Answer<Option<Vec<Reply>>> {
@@ -204,7 +204,7 @@ impl Connection {
         }
         self.finish_reads_of(&names).await;
         let client = &self.client;
-        let permit = client.permit(name, Role::Read)?;
+        let permit = client.permit(audit_name, Role::Read)?;
         let mut evaluation = Evaluation::new(client, &permit);
         for _ in 0..=LISTINGS_MAX {
             let run = |keys: &mut Transaction<'_>| {

@@ -123,7 +123,7 @@ impl<'a> Evaluation<'a> {
                 self.messages.push(message);
                 Ok(count(receivers))
             }
-            (_, "pubsub") => self.client.of_channels("pubsub", &owned()[1..]),
+            (_, "pubsub") => self.client.of_channels(command, &owned()[1..]),
             (_, "keys" | "scan" | "dbsize") => match self.listings.iter().find(|(parts, _)| parts == args) {
                 Some((_, reply)) => Ok(reply.clone()),
                 None => {
@@ -142,7 +142,7 @@ impl Client {
     pub(super) fn of_script_cache(&self, args: Args<'_>) -> Answer {
         let scripts = &self.shared.scripts;
         let action = name_of(args[1]);
-        self.permit("script", if action == "FLUSH" { Role::App } else { Role::Read })?;
+        self.permit("SCRIPT", if action == "FLUSH" { Role::App } else { Role::Read })?;
         match (action.as_ref(), &args[2..]) {
             ("LOAD", [text]) => {
                 script::check(text)?;

@@ -1,6 +1,7 @@
 //! PURE. All commands, with what must be known about each before it runs.
 
-use std::ops::Deref;
+use std::iter::StepBy;
+use std::ops::{Deref, Range};
 use std::sync::LazyLock;
 
 use self::KeyPositions::{All, First, Pairs};
@@ -179,15 +180,34 @@ impl Command {
             // Redis repeats the arguments, but they may be session IDs.
             return error(format!("ERR unknown command '{}', with args beginning with: ", text(name)));
         };
-        let parts = command.arity.unsigned_abs() as usize;
-        if args.len() < parts || command.arity > 0 && args.len() > parts {
-            return wrong_count(command.name);
-        }
-        Ok(command)
+        if command.takes(args.len()) { Ok(command) } else { wrong_count(command.name) }
     }
 
+    /// The command of this name, if it is valid with so many parts and then uses exactly one key, its first argument.
+    #[inline]
+    pub(in crate::redis) fn with_one_key(name: &[u8], parts: usize) -> Option<(Self, &'static KeyCommand)> {
+        let command = Self::find(name).filter(|command| command.takes(parts))?;
+        let Kind::Keys(on_keys) = &command.spec().kind else { return None };
+        (on_keys.key_indexes(parts).len() == 1).then_some((command, on_keys))
+    }
+
+    #[inline]
+    fn takes(self, parts: usize) -> bool {
+        let arity = self.arity.unsigned_abs() as usize;
+        parts == arity || self.arity < 0 && parts > arity
+    }
+
+    #[inline]
     pub(in crate::redis) fn spec(self) -> &'static Spec {
         &COMMANDS[self.index]
+    }
+
+    /// The name in upper case, as the audit log has it.
+    #[inline]
+    pub(in crate::redis) fn audit_name(self) -> &'static str {
+        static NAMES: LazyLock<Vec<String>> =
+            LazyLock::new(|| COMMANDS.iter().map(|spec| spec.name.to_uppercase()).collect());
+        &NAMES[self.index]
     }
 }
 
@@ -205,12 +225,18 @@ impl KeyCommand {
         if self.access.writes { Role::App } else { Role::Read }
     }
 
+    #[inline]
     pub(in crate::redis) fn keys<'a>(
         &self,
         args: Args<'a>,
     ) -> impl ExactSizeIterator<Item = &'a [u8]> + use<'a> {
-        let end = if self.positions == First { 2 } else { args.len() };
-        args[1..end].iter().step_by(if self.positions == Pairs { 2 } else { 1 }).copied()
+        self.key_indexes(args.len()).map(|index| args[index])
+    }
+
+    #[inline]
+    fn key_indexes(&self, parts: usize) -> StepBy<Range<usize>> {
+        let end = if self.positions == First { 2 } else { parts };
+        (1..end).step_by(if self.positions == Pairs { 2 } else { 1 })
     }
 
     /// `args` must have passed [`Command::parse`].
@@ -225,12 +251,4 @@ impl KeyCommand {
         }
         (self.handler)(transaction, args)
     }
-}
-
-/// The name of a command in the audit log, which has it in upper case.
-#[inline]
-pub(in crate::redis) fn audit_name(name: &'static str) -> &'static str {
-    static NAMES: LazyLock<Vec<String>> =
-        LazyLock::new(|| COMMANDS.iter().map(|spec| spec.name.to_uppercase()).collect());
-    COMMANDS.iter().position(|spec| spec.name == name).map_or(name, |index| &NAMES[index])
 }

@@ -10,13 +10,14 @@ use tokio::sync::oneshot;
 use super::Connection;
 use super::pipeline::{Footprint, Pipeline};
 use crate::redis::client::{Client, Watched};
-use crate::redis::commands::{Args, Command, KeyCommand, Kind, borrowed};
+use crate::redis::commands::{Args, Command, KeyCommand, borrowed};
 use crate::redis::error::Answer;
 use crate::redis::keyspace::Transaction;
-use crate::redis::protocol::{Reader, Reply, Version};
+use crate::redis::protocol::{Parts, Reader, Reply, Version};
 use crate::service::Permit;
 use crate::service::keys::{Batch, PREFETCH_CALLS, Stop, Wait};
 use crate::session::Key;
+use crate::telemetry::CommandTally;
 
 /// What a connection does after a burst.
 pub(super) enum Next {
@@ -27,22 +28,29 @@ pub(super) enum Next {
     Execute,
 }
 
-/// A command on one key.
+/// A command on keys.
+#[derive(Clone, Copy)]
 struct Request<'a> {
     command: Command,
     on_keys: &'static KeyCommand,
-    args: SmallVec<[&'a [u8]; 6]>,
+    args: Args<'a>,
 }
 
-impl<'a> Request<'a> {
-    #[inline]
-    fn parse(parts: impl Iterator<Item = &'a [u8]>) -> Option<Self> {
-        let args: SmallVec<[&[u8]; 6]> = parts.collect();
-        let command = Command::parse(&args).ok()?;
-        let Kind::Keys(on_keys) = &command.spec().kind else { return None };
-        let has_one_key = on_keys.keys(&args).len() == 1;
-        has_one_key.then_some(Self { command, on_keys, args })
-    }
+/// A command on one key that is still in the receive buffer.
+struct Received<'a> {
+    key: Key,
+    command: Command,
+    on_keys: &'static KeyCommand,
+    parts: Parts<'a>,
+}
+
+/// The command and the name of its key, if it has exactly one.
+#[inline]
+fn parse(parts: Parts<'_>) -> Option<(Command, &'static KeyCommand, &[u8])> {
+    let mut parts = parts.iter();
+    let count = parts.len();
+    let (command, on_keys) = Command::with_one_key(parts.next()?, count)?;
+    Some((command, on_keys, parts.next()?))
 }
 
 impl Connection {
@@ -51,40 +59,57 @@ impl Connection {
         if !self.is_admitted() || self.multi.is_open() || self.is_listening() {
             return Next::Execute;
         }
-        let mut requests = reader.commands().map_while(Request::parse).fuse().peekable();
-        let batch = requests.peek().and_then(|_| self.client.shared.keys.batch(self.client.namespace()));
-        let Some(mut batch) = batch else { return Next::Execute };
+        let keys = &self.client.shared.keys;
+        let first = reader.commands().next().and_then(parse);
+        let Some(mut batch) = first.and_then(|_| keys.batch(self.client.namespace())) else {
+            return Next::Execute;
+        };
         // Room for most replies: a session for `GET`, which has two parts, and a word for the others.
-        self.pipeline
-            .tail
-            .reserve(reader.commands().map(|parts| if parts.len() == 2 { 768 } else { 8 }).sum());
+        let reply_bytes = |parts: Parts<'_>| if parts.iter().len() == 2 { 768 } else { 8 };
+        self.pipeline.tail.reserve(reader.commands().map(reply_bytes).sum());
+        let mut tally = keys.counters().redis().tally();
         let mut started = 0;
-        let mut group = SmallVec::<[_; PREFETCH_CALLS]>::new();
+        let mut commands = reader.commands();
+        let mut has_ended = false;
+        let mut group = SmallVec::<[Received<'_>; PREFETCH_CALLS]>::new();
+        let mut args = SmallVec::<[&[u8]; 6]>::new();
         let next = 'burst: loop {
             // The records of a group are loaded into the CPU's cache together.
             group.clear();
-            group.extend(
-                requests
-                    .by_ref()
-                    .take(PREFETCH_CALLS)
-                    .map(|request| (batch.locate(request.args[1]), request)),
-            );
+            while !has_ended && group.len() < PREFETCH_CALLS {
+                match commands.next().and_then(|parts| Some((parts, parse(parts)?))) {
+                    Some((parts, (command, on_keys, name))) => {
+                        group.push(Received { key: batch.locate(name), command, on_keys, parts });
+                    }
+                    None => has_ended = true,
+                }
+            }
             if group.is_empty() {
                 break if started < PREFETCH_CALLS { Next::Continue } else { Next::Yield };
             }
-            batch.prefetch(group.iter().map(|(key, request)| (*key, request.on_keys.access.writes)));
-            for (key, request) in &group {
-                if self.pipeline.conflicts(&[*key], request.on_keys.access.writes) {
+            batch.prefetch(group.iter().map(|received| (received.key, received.on_keys.access.writes)));
+            for &Received { key, command, on_keys, parts } in &group {
+                if self.pipeline.conflicts(&[key], on_keys.access.writes) {
                     break 'burst if started == 0 { Next::Execute } else { Next::Continue };
                 }
-                attempt(&self.client, &mut self.pipeline, self.version, &mut batch, *key, request);
+                args.clear();
+                parts.iter().for_each(|part| args.push(part));
+                let request = Request { command, on_keys, args: &args };
+                attempt(
+                    &self.client,
+                    &mut self.pipeline,
+                    self.version,
+                    (&mut batch, &mut tally),
+                    key,
+                    request,
+                );
                 started += 1;
                 if !self.pipeline.has_room() {
                     break 'burst Next::Continue;
                 }
             }
         };
-        drop((batch, group, requests));
+        drop((batch, tally, group, args, commands));
         reader.skip(started);
         next
     }
@@ -96,17 +121,15 @@ impl Connection {
             on_keys.keys(args).map(|name| client.shared.keys.locate(client.namespace(), name)).collect();
         keys.sort_unstable();
         self.pipeline.finish_conflicts(&keys, on_keys.access.writes).await;
+        let request = Request { command, on_keys, args };
         if let [key] = keys[..]
             && let Some(mut batch) = client.shared.keys.batch(client.namespace())
         {
-            let request = Request { command, on_keys, args: args.into() };
-            return attempt(client, &mut self.pipeline, self.version, &mut batch, key, &request);
+            let mut tally = client.shared.keys.counters().redis().tally();
+            return attempt(client, &mut self.pipeline, self.version, (&mut batch, &mut tally), key, request);
         }
-        match client.permit(command.spec().name, on_keys.role()) {
-            Ok(permit) => {
-                let request = Request { command, on_keys, args: args.into() };
-                spawn(client, &mut self.pipeline, self.version, (permit, None), keys, &request);
-            }
+        match client.permit(command.audit_name(), on_keys.role()) {
+            Ok(permit) => spawn(client, &mut self.pipeline, self.version, (permit, None), keys, request),
             Err(denied) => self.reply(command, &denied),
         }
     }
@@ -117,14 +140,14 @@ fn attempt(
     client: &Arc<Client>,
     pipeline: &mut Pipeline,
     version: Version,
-    batch: &mut Batch<'_>,
+    (batch, tally): (&mut Batch<'_>, &mut CommandTally<'_>),
     key: Key,
-    request: &Request<'_>,
+    request: Request<'_>,
 ) {
     let Request { command, on_keys, args } = request;
     let start = pipeline.tail.len();
     let mut outcome: Answer<()> = Ok(());
-    match client.permit(command.spec().name, on_keys.role()) {
+    match client.permit(command.audit_name(), on_keys.role()) {
         Ok(permit) => {
             let mut planner = client.planner();
             let attempted = batch.attempt(
@@ -133,16 +156,16 @@ fn attempt(
                 on_keys.access,
                 &mut pipeline.unacknowledged,
                 |opened, context| {
-                    let run = || {
-                        let mut transaction = Transaction::open([(args[1], opened)], context)?;
-                        let ran = on_keys
-                            .run(&mut transaction, args)
-                            .map(|output| output.write(version, &mut pipeline.tail));
-                        Ok((ran, transaction.finish_one(&mut planner)))
-                    };
-                    let write;
-                    (outcome, write) = run().unwrap_or_else(|error| (Err(error), None));
-                    write
+                    let mut transaction = Transaction::of_one(args[1], context);
+                    if let Err(error) = transaction.key(args[1]).load(opened) {
+                        outcome = Err(error);
+                        return None;
+                    }
+                    match on_keys.run(&mut transaction, args) {
+                        Ok(output) => output.write(version, &mut pipeline.tail),
+                        Err(error) => outcome = Err(error),
+                    }
+                    transaction.finish_one(&mut planner)
                 },
             );
             match attempted {
@@ -163,7 +186,7 @@ fn attempt(
         }
         Err(denied) => outcome = Err(denied),
     }
-    client.shared.keys.counters().redis().add_command(command.index, outcome.is_err());
+    tally.add(command.index, outcome.is_err());
     if let Err(error) = outcome {
         pipeline.tail.truncate(start);
         error.write(version, &mut pipeline.tail);
@@ -177,9 +200,9 @@ fn spawn(
     version: Version,
     (permit, wait): (Permit<'_>, Option<Wait>),
     keys: SmallVec<[Key; 1]>,
-    request: &Request<'_>,
+    request: Request<'_>,
 ) {
-    let Request { command, on_keys, .. } = *request;
+    let Request { command, on_keys, .. } = request;
     let parts: Vec<Bytes> = request.args.iter().map(|part| Bytes::copy_from_slice(part)).collect();
     let bytes = parts.iter().map(Bytes::len).sum();
     let permit = permit.into_owned();

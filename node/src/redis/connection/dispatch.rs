@@ -51,7 +51,7 @@ impl Connection {
     pub(in crate::redis) async fn run(&mut self, command: Command, parts: &[Bytes]) -> Answer {
         match command.kind {
             Kind::Connection => self.of_connection(command.spec().name, &parts[1..]),
-            Kind::Channels => self.client.of_channels(command.spec().name, &parts[1..]),
+            Kind::Channels => self.client.of_channels(command, &parts[1..]),
             Kind::Database => Box::pin(self.client.of_database(command.spec().name, &borrowed(parts))).await,
             Kind::Multi => Box::pin(self.of_multi(command.spec().name, &parts[1..])).await,
             Kind::Eval | Kind::Keys(_) | Kind::Subscription => Box::pin(self.run_alone(command, parts)).await,

@@ -58,7 +58,8 @@ pub(super) struct Edits {
 }
 
 impl<'r> Key<'r> {
-    pub(super) fn absent(context: &'r Context<'r>) -> Self {
+    #[inline(always)]
+    pub(super) fn absent(name: &'r [u8], context: &'r Context<'r>) -> Self {
         let stored = Stored {
             status: KeyStatus::Unknown,
             generation: Generation::NONE,
@@ -70,26 +71,26 @@ impl<'r> Key<'r> {
             principal: "",
             absolute_deadline_ms: None,
         };
-        Self { name: &[], context, stored, content: None, expires_at_ms: None, edits: Edits::default() }
+        Self { name, context, stored, content: None, expires_at_ms: None, edits: Edits::default() }
     }
 
+    /// Fills a key that [`Self::absent`] has created with what is stored.
     #[inline]
-    pub(super) fn open(name: &'r [u8], mut opened: Opened<'r>, context: &'r Context<'r>) -> Answer<Self> {
-        let mut key = Self { name, ..Self::absent(context) };
-        key.stored.status = opened.status;
-        key.stored.generation = opened.generation;
-        key.stored.is_reusable = opened.is_reusable;
-        key.stored.absolute_deadline_ms = opened.must_end_ms;
+    pub(in crate::redis) fn load<'o: 'r>(&mut self, opened: &mut Opened<'o>) -> Answer<()> {
+        self.stored.status = opened.status;
+        self.stored.generation = opened.generation;
+        self.stored.is_reusable = opened.is_reusable;
+        self.stored.absolute_deadline_ms = opened.must_end_ms;
         if let Some(live) = &mut opened.live {
-            (key.content, key.stored.layout) = Content::read(&mut live.view).map_err(Failure::from)?;
-            key.stored.live_record = Some(live.view.record());
-            key.stored.exists = key.content.is_some();
-            key.stored.principal = live.principal;
-            key.stored.absolute_deadline_ms = live.absolute_deadline_ms();
-            key.expires_at_ms = live.expires_at_ms();
-            key.stored.has_ttl = key.expires_at_ms.is_some();
+            (self.content, self.stored.layout) = Content::read(&mut live.view).map_err(Failure::from)?;
+            self.stored.live_record = Some(live.view.record());
+            self.stored.exists = self.content.is_some();
+            self.stored.principal = live.principal;
+            self.stored.absolute_deadline_ms = live.absolute_deadline_ms();
+            self.expires_at_ms = live.expires_at_ms();
+            self.stored.has_ttl = self.expires_at_ms.is_some();
         }
-        Ok(key)
+        Ok(())
     }
 
     /// Notes that a read command uses the key.

@@ -36,7 +36,7 @@ const REPLY_BYTES_MAX: usize = 256 << 20;
 pub(super) struct Transaction<'r> {
     context: &'r Context<'r>,
     keys: SmallVec<[Key<'r>; 1]>,
-    /// Empty if there is one key.
+    /// Not used if there is one key.
     index: BTreeMap<&'r [u8], usize>,
     /// Keys that a script uses without having declared them. They look absent, and the run does not count.
     undeclared: BTreeMap<Bytes, Key<'r>>,
@@ -44,26 +44,21 @@ pub(super) struct Transaction<'r> {
 }
 
 impl<'r> Transaction<'r> {
-    #[inline]
-    pub(super) fn open(
-        keys: impl IntoIterator<Item = (&'r [u8], Opened<'r>)>,
-        context: &'r Context<'r>,
-    ) -> Answer<Self> {
-        let mut transaction = Self {
-            context,
-            keys: SmallVec::new(),
-            index: BTreeMap::new(),
-            undeclared: BTreeMap::new(),
-            reply_bytes: 0,
+    pub(super) fn open(keys: Vec<(&'r [u8], Opened<'r>)>, context: &'r Context<'r>) -> Answer<Self> {
+        let open = |(name, mut opened)| {
+            let mut key = Key::absent(name, context);
+            key.load(&mut opened).map(|()| key)
         };
-        for (name, opened) in keys {
-            transaction.keys.push(Key::open(name, opened, context)?);
-        }
-        if transaction.keys.len() > 1 {
-            transaction.index =
-                transaction.keys.iter().enumerate().map(|(index, key)| (key.name, index)).collect();
-        }
-        Ok(transaction)
+        let keys: SmallVec<[Key<'r>; 1]> = keys.into_iter().map(open).collect::<Answer<_>>()?;
+        let index = keys.iter().enumerate().map(|(index, key)| (key.name, index)).collect();
+        Ok(Self { context, keys, index, undeclared: BTreeMap::new(), reply_bytes: 0 })
+    }
+
+    /// A transaction on one key, which the caller loads in place: keys are large, and copying them slows down `GET`.
+    #[inline(always)]
+    pub(super) fn of_one(name: &'r [u8], context: &'r Context<'r>) -> Self {
+        let keys = SmallVec::from_buf([Key::absent(name, context)]);
+        Self { context, keys, index: BTreeMap::new(), undeclared: BTreeMap::new(), reply_bytes: 0 }
     }
 
     /// The time of all its commands, in milliseconds since the Unix epoch.
@@ -74,7 +69,7 @@ impl<'r> Transaction<'r> {
     #[inline]
     pub(super) fn key(&mut self, name: &[u8]) -> &mut Key<'r> {
         let index = match &self.keys[..] {
-            [only] => (only.name == name).then_some(0),
+            [only] => (std::ptr::eq(only.name, name) || only.name == name).then_some(0),
             _ => self.index.get(name).copied(),
         };
         match index {
@@ -82,7 +77,7 @@ impl<'r> Transaction<'r> {
             None => self
                 .undeclared
                 .entry(Bytes::copy_from_slice(name))
-                .or_insert_with(|| Key::absent(self.context)),
+                .or_insert_with(|| Key::absent(&[], self.context)),
         }
     }
 

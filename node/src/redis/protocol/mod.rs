@@ -3,5 +3,5 @@
 mod read;
 mod reply;
 
-pub(super) use read::{Limits, Reader};
+pub(super) use read::{Limits, Parts, Reader};
 pub(super) use reply::{Reply, Version};

@@ -42,6 +42,20 @@ pub(in crate::redis) struct Reader {
     error: Option<String>,
 }
 
+/// The name and the arguments of a command, in the receive buffer.
+#[derive(Clone, Copy)]
+pub(in crate::redis) struct Parts<'a> {
+    input: &'a [u8],
+    ranges: &'a [Range<usize>],
+}
+
+impl<'a> Parts<'a> {
+    #[inline]
+    pub(in crate::redis) fn iter(self) -> impl ExactSizeIterator<Item = &'a [u8]> {
+        self.ranges.iter().map(move |range| &self.input[range.clone()])
+    }
+}
+
 impl Reader {
     /// Lets `receive` append what has come, once no whole command is left. A connection that waits between commands keeps
     /// no buffer, so those at work use the same few, which stay in the CPU's cache.
@@ -74,10 +88,10 @@ impl Reader {
         if self.commands.is_empty() { self.error.clone().map_or(Ok(false), Err) } else { Ok(true) }
     }
 
-    /// The commands that are left, each as its parts with the name first.
-    pub(in crate::redis) fn commands(&self) -> impl Iterator<Item = impl ExactSizeIterator<Item = &[u8]>> {
-        let part = |part: &Range<usize>| &self.input[part.clone()];
-        self.commands.iter().map(move |parts| self.parts[parts.clone()].iter().map(part))
+    /// The commands that are left.
+    #[inline]
+    pub(in crate::redis) fn commands(&self) -> impl Iterator<Item = Parts<'_>> {
+        self.commands.iter().map(|parts| Parts { input: &self.input, ranges: &self.parts[parts.clone()] })
     }
 
     /// The first commands are done.

@@ -3,8 +3,9 @@
 /// The length of a hyphenated UUID.
 pub(super) const UUID_LEN: usize = 36;
 
+#[inline]
 pub(super) fn is_base64url(byte: &u8) -> bool {
-    byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')
+    byte.is_ascii_alphanumeric() | matches!(byte, b'-' | b'_')
 }
 
 pub(super) fn is_lower_alphanumeric(byte: &u8) -> bool {
@@ -16,8 +17,10 @@ pub(super) fn is_lower_hex(byte: &u8) -> bool {
 }
 
 /// Whether `id` is exactly `len` characters of one alphabet.
+#[inline]
 pub(super) fn is_id(id: &[u8], len: usize, alphabet: impl Fn(&u8) -> bool) -> bool {
-    id.len() == len && id.iter().all(alphabet)
+    // Without an early exit the loop is vectorized, and random IDs cause no branch mispredictions.
+    id.len() == len && id.iter().fold(true, |fits, byte| fits & alphabet(byte))
 }
 
 pub(super) fn is_uuid(id: &[u8]) -> bool {

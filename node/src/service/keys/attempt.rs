@@ -85,6 +85,7 @@ impl Keys {
 
 impl Batch<'_> {
     /// Finds a key, and has the CPU start to load its partition.
+    #[inline]
     pub(crate) fn locate(&self, name: &[u8]) -> Key {
         let key = self.keys.locate(self.context.namespace, name);
         self.keys.coordinator.engine.prefetch_partition(&key);
@@ -104,7 +105,7 @@ impl Batch<'_> {
         key: Key,
         access: KeyAccess,
         unacknowledged: &mut Unacknowledged,
-        run: impl FnOnce(Opened<'_>, &Context<'_>) -> Option<KeyWrite>,
+        run: impl FnOnce(&mut Opened<'_>, &Context<'_>) -> Option<KeyWrite>,
     ) -> Attempt<(), Wait> {
         debug_assert_eq!(permit.namespace(), self.context.namespace);
         permit.require(if access.writes { Role::App } else { Role::Read })?;
@@ -116,11 +117,12 @@ impl Batch<'_> {
         Ok(())
     }
 
+    #[inline]
     fn read(
         &self,
         key: Key,
         access: KeyAccess,
-        run: impl FnOnce(Opened<'_>, &Context<'_>) -> Option<KeyWrite>,
+        run: impl FnOnce(&mut Opened<'_>, &Context<'_>) -> Option<KeyWrite>,
     ) -> Attempt<Method, Wait> {
         if !self.region.may_read(self.keys.coordinator.engine.partition(&key), self.began) {
             return Err(Stop::Wait(Wait::Owner));
@@ -135,7 +137,7 @@ impl Batch<'_> {
         key: Key,
         access: KeyAccess,
         unacknowledged: &mut Unacknowledged,
-        run: impl FnOnce(Opened<'_>, &Context<'_>) -> Option<KeyWrite>,
+        run: impl FnOnce(&mut Opened<'_>, &Context<'_>) -> Option<KeyWrite>,
     ) -> Attempt<Method, Wait> {
         let keys = self.keys;
         if !self.region.may_write(keys.coordinator.engine.partition(&key), self.now) {
@@ -150,7 +152,7 @@ impl Batch<'_> {
         if self.in_flight.is_none() {
             self.in_flight = Some(keys.coordinator.enter()?);
         }
-        let decide = |opened: Opened<'_>| {
+        let decide = |opened: &mut Opened<'_>| {
             let listed = opened.live.as_ref().filter(|live| !live.principal.is_empty());
             let has_principal = listed.is_some();
             let is_listing_due =
@@ -186,17 +188,22 @@ impl Batch<'_> {
     }
 
     #[inline]
-    fn inspect<T>(&self, key: Key, access: KeyAccess, run: impl FnOnce(Opened<'_>) -> T) -> Attempt<T, Wait> {
+    fn inspect<T>(
+        &self,
+        key: Key,
+        access: KeyAccess,
+        run: impl FnOnce(&mut Opened<'_>) -> T,
+    ) -> Attempt<T, Wait> {
         let coordinator = &self.keys.coordinator;
         if access.looks_up && self.policy.read_level() != Consistency::LocalOne {
             return Err(Stop::Wait(Wait::Replicas));
         }
         let open = |record: Option<&Bytes>| {
-            let opened = match record {
+            let mut opened = match record {
                 None if access.looks_up && self.region.has_other_regions() => {
                     return Err(Stop::Wait(Wait::Replicas));
                 }
-                None if !self.keys.previous_id_secrets.is_empty() => return Err(Stop::Wait(Wait::Format)),
+                None if !self.keys.id_secrets.others.is_empty() => return Err(Stop::Wait(Wait::Format)),
                 None => Opened::unknown(),
                 Some(record) => {
                     let mut view = SessionView::open(record, &coordinator.decode_limits)?;
@@ -208,7 +215,7 @@ impl Batch<'_> {
             match opened.status {
                 KeyStatus::Partial => Err(Stop::Wait(Wait::Replicas)),
                 _ if opened.may_have_later_life() => Err(Stop::Wait(Wait::Format)),
-                _ => Ok(run(opened)),
+                _ => Ok(run(&mut opened)),
             }
         };
         coordinator.engine.try_inspect(key, open).unwrap_or(Err(Stop::Wait(Wait::Disk)))

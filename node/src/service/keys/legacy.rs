@@ -114,7 +114,7 @@ impl Keys {
         deadline: Deadline,
     ) -> Result<Life, Failure> {
         let id = name::id_of_life(name, life);
-        for secret in std::iter::once(&self.id_secret).chain(&self.previous_id_secrets) {
+        for secret in self.id_secrets.all() {
             let key = Key::derive(secret, namespace, &id);
             let record = self.read_record(namespace, key, false, deadline).await?;
             if record.is_empty() {
@@ -128,7 +128,7 @@ impl Keys {
             let ended_until_ms = has_ended.then(|| view.head().retained_until_ms());
             return Ok(Life { key, record, status, ended_until_ms });
         }
-        let key = Key::derive(&self.id_secret, namespace, &id);
+        let key = Key::derive(&self.id_secrets.current, namespace, &id);
         Ok(Life { key, record: Bytes::new(), status: KeyStatus::Unknown, ended_until_ms: None })
     }
 

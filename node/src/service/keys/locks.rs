@@ -56,7 +56,7 @@ impl Locks {
     pub(super) fn try_acquire(&self, key: Key, transaction: u64) -> Result<bool, Duration> {
         let now = self.clock.monotonic();
         let mut holders = self.shard(key).holders.lock();
-        match holders.get(&key).copied() {
+        match holders.get(&key).copied().filter(|_| !planted!(KeyLockIsIgnored)) {
             Some(other) if other.transaction != transaction && now < other.until => Err(other.until - now),
             before => {
                 holders.insert(key, Holder { transaction, until: now + LOCK_TIME });

@@ -41,6 +41,7 @@ pub(crate) use transaction::Decision;
 pub(crate) use write::Unacknowledged;
 
 use self::locks::Locks;
+use super::target::IdSecrets;
 use super::{IdSeal, Permit};
 use crate::access::{Access, Caller, Role};
 use crate::coordinator::{Coordinator, Deadline, ReceiptWait, WriteOptions};
@@ -64,14 +65,14 @@ pub(crate) struct KeyAccess {
 }
 
 /// What [`Keys`] is built on.
-pub(crate) struct KeysParts {
-    pub(crate) coordinator: Arc<Coordinator>,
-    pub(crate) replication: Arc<Replication>,
-    pub(crate) access: Arc<Access>,
+pub(super) struct KeysParts {
+    pub(super) coordinator: Arc<Coordinator>,
+    pub(super) replication: Arc<Replication>,
+    pub(super) access: Arc<Access>,
     /// The secret of [`Key::global`].
-    pub(crate) key_secret: [u8; 32],
-    /// The secret that new IDs are hashed with, and those that older keys may have been hashed with.
-    pub(crate) id_secrets: ([u8; 32], Vec<[u8; 32]>),
+    pub(super) key_secret: [u8; 32],
+    pub(super) id_secrets: IdSecrets,
+    pub(super) id_seal: IdSeal,
 }
 
 /// Serves Redis keys for the clients of this node, and as the owner of partitions for the other nodes.
@@ -79,8 +80,7 @@ pub struct Keys {
     coordinator: Arc<Coordinator>,
     replication: Arc<Replication>,
     access: Arc<Access>,
-    id_secret: [u8; 32],
-    previous_id_secrets: Vec<[u8; 32]>,
+    id_secrets: IdSecrets,
     id_seal: IdSeal,
     locks: Locks,
     /// See `format`.
@@ -90,16 +90,14 @@ pub struct Keys {
 }
 
 impl Keys {
-    pub(crate) fn new(parts: KeysParts) -> Arc<Self> {
-        let (id_secret, previous_id_secrets) = parts.id_secrets;
+    pub(super) fn new(parts: KeysParts) -> Arc<Self> {
         let keys = Arc::new(Self {
-            id_seal: IdSeal::new(&parts.key_secret, parts.coordinator.env.rng.clone()),
+            id_seal: parts.id_seal,
             locks: Locks::new(parts.coordinator.env.clock.clone()),
             coordinator: parts.coordinator,
             replication: parts.replication,
             access: parts.access,
-            id_secret,
-            previous_id_secrets,
+            id_secrets: parts.id_secrets,
             format_marker: format::marker(&parts.key_secret),
             has_generations: AtomicBool::new(false),
             record_limits: Arc::new(limits::of_records()),
@@ -134,7 +132,11 @@ impl Keys {
 
     /// The record key under which a new Redis key is stored.
     pub(crate) fn locate(&self, namespace: &str, name: &[u8]) -> Key {
-        Key::derive(&self.id_secret, namespace, &name::first_id(name))
+        let secret = &self.id_secrets.current;
+        match name::is_own_id(name) {
+            true => Key::derive_from_bytes(secret, namespace, name),
+            false => Key::derive(secret, namespace, &name::first_id(name)),
+        }
     }
 
     /// Ends all keys of a namespace in all regions.

@@ -12,11 +12,15 @@ const HASHED: &str = "redis-key:";
 /// The lengths of IDs that the gRPC interface adopts.
 const ID_BYTES: std::ops::RangeInclusive<usize> = 22..=256;
 
-/// The ID of a key's record: the key itself if it is a valid ID, so that gRPC clients and the CLI find it.
+/// Whether a key is itself the ID of its record, so that gRPC clients and the CLI find it. Such a key is ASCII.
+#[inline]
+pub(super) fn is_own_id(name: &[u8]) -> bool {
+    ID_BYTES.contains(&name.len()) && has_id_characters(name) && !name.starts_with(HASHED.as_bytes())
+}
+
+/// The ID of a key's record.
 pub(super) fn first_id(name: &[u8]) -> Cow<'_, str> {
-    let is_id =
-        |text: &&str| ID_BYTES.contains(&text.len()) && has_id_characters(text) && !text.starts_with(HASHED);
-    std::str::from_utf8(name).ok().filter(is_id).map_or_else(|| hashed(&[name]).into(), Cow::Borrowed)
+    if is_own_id(name) { String::from_utf8_lossy(name) } else { hashed(&[name]).into() }
 }
 
 /// Format 5 stored each reuse of a key as a separate session, its *life*, numbered from 0.
@@ -49,6 +53,6 @@ mod tests {
         let ids: std::collections::BTreeSet<String> =
             names.iter().flat_map(|name| (0..3).map(|life| id_of_life(name, life).into_owned())).collect();
         assert_eq!(ids.len(), 18);
-        assert!(ids.iter().all(|id| ID_BYTES.contains(&id.len()) && has_id_characters(id)));
+        assert!(ids.iter().all(|id| ID_BYTES.contains(&id.len()) && has_id_characters(id.as_bytes())));
     }
 }

@@ -60,7 +60,7 @@ impl<'r> Opened<'r> {
         }
     }
 
-    #[inline]
+    #[inline(always)]
     pub(crate) fn new(
         record: &'r Bytes,
         view: SessionView<'r>,

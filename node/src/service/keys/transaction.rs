@@ -32,6 +32,8 @@ const KEYS_MAX: usize = 65_536;
 const RECORD_BYTES_MAX: usize = 256 << 20;
 /// How often a script may discover further keys.
 const ROUNDS_MAX: usize = 32;
+/// After so many conflicts a request pauses between tries, so that a conflict that persists does not occupy a core.
+const IMMEDIATE_RETRIES: usize = 8;
 
 /// What a function makes of its keys.
 pub(crate) enum Decision {
@@ -150,6 +152,7 @@ impl Transaction<'_> {
         let keys = self.keys;
         let has_generations = access.writes && keys.enable_generations(self.deadline).await?;
         let mut rounds = 0;
+        let mut conflicts = 0;
         for attempt in 0.. {
             self.abort();
             self.id = keys.coordinator.env.rng.with(|rng| rng.random_range(1..=u64::MAX));
@@ -192,7 +195,11 @@ impl Transaction<'_> {
                     match self.commit(permit, writes).await? {
                         Response::Done => return Ok(method),
                         Response::NotOwner => keys.pause(self.deadline).await?,
-                        _ => access.locks_first = true,
+                        _ if conflicts >= IMMEDIATE_RETRIES => keys.pause(self.deadline).await?,
+                        _ => {
+                            conflicts += 1;
+                            access.locks_first = true;
+                        }
                     }
                 }
             }
@@ -294,7 +301,7 @@ impl Transaction<'_> {
         for (index, (slot, status)) in self.slots.iter().zip(statuses).enumerate() {
             let is_needed = match (status, &slot.resolution) {
                 (KeyStatus::Unknown, resolution) => {
-                    resolution.is_none() && !self.keys.previous_id_secrets.is_empty()
+                    resolution.is_none() && !self.keys.id_secrets.others.is_empty()
                 }
                 (_, Some(resolution)) if resolution.version == version(&slot.record) => false,
                 (status, _) => self.open_record(slot, *status)?.may_have_later_life(),

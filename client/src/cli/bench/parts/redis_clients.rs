@@ -11,10 +11,10 @@ use crate::cli::cluster::EngineSection;
 use crate::cli::error::CliError;
 
 const VALUE_BYTES: usize = 512;
-/// `redis-benchmark` puts a number in the place of `__rand_int__`.
-const KEY: &str = "sess:of-a-browser-number-__rand_int__";
-const JSON_KEY: &str = "sess:of-a-json-document-__rand_int__";
-/// A session of Express, of which each write changes one member.
+/// `redis-benchmark` replaces `__rand_int__` with 12 digits, which gives the keys the shape of Express sessions.
+const KEY: &str = "sess:0123456789abcdefghij__rand_int__";
+const JSON_KEY: &str = "sess:json456789abcdefghij__rand_int__";
+/// An Express session in which each write changes one member.
 const JSON_START: &str =
     r#"{"cookie":{"originalMaxAge":600000,"httpOnly":true,"path":"/"},"views":"__rand_int__","cart":""#;
 const TTL_S: &str = "3600";
