@@ -73,6 +73,8 @@ fn plan_of(plant: Plant, scenario: Option<&Scenario>, seed: u64) -> Plan {
         | Plant::AckSkipsReplicas
         | Plant::ReadWithoutLease
         | Plant::CommitSkipsVersionCheck
+        | Plant::KeyLockIsIgnored
+        | Plant::MergeIgnoresGenerations
         | Plant::WatchIsIgnored
         | Plant::WriteWaitsForAllRegions => Some("redis-failover"),
         _ => None,

@@ -86,6 +86,7 @@ impl World {
             held_bytes: stats.held_bytes,
             clock_offset_ms: machine.clock.offset_ms(),
             membership: (membership.epoch, self.observer.hash_of(node, &membership)),
+            is_rebalancing: membership.layout.next.is_some(),
         };
         if let Some(run) = self.machine(node).and_then(|machine| machine.run.as_mut()) {
             run.buffered_bytes_max = 0;

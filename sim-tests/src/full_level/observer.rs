@@ -121,6 +121,7 @@ fn sample(
         held_bytes: report.held_bytes,
         clock_offset_ms: node.clock.offset_ms(),
         membership: (members.epoch, hasher.finish()),
+        is_rebalancing: status.next_layout_version != 0,
     }
 }
 

@@ -10,7 +10,7 @@ use crate::plan::redis::Command::{self, *};
 use crate::plan::redis::{Family, Key};
 use crate::plan::{Cut, Fault, NodeId};
 use crate::record::RedisReply::{self, Array, Integer, Nil};
-use crate::record::{LostDisk, NodeState, Phase, RedisRequest};
+use crate::record::{LostDisk, NodeState, Phase, RedisRequest, Sample};
 
 /// Reports the ID of the first Redis invariant that fails.
 struct All;
@@ -299,4 +299,19 @@ fn only_reads_of_unknown_keys_may_depend_on_other_regions() {
     let mut slow = cut();
     let write = slow.send(Set(None));
     slow.then(|run| run.after(300)).answer(write, text("OK")).breaks("I31");
+}
+
+#[test]
+fn a_region_may_depend_on_others_only_until_its_first_layout_serves() {
+    let sampled = |script: &mut Script, is_rebalancing| {
+        let sample = Sample { is_rebalancing, ..Sample::default() };
+        script.run.tell(Happening::Sampled { node: NodeId(0), sample }).unwrap();
+    };
+    let mut bootstrapping = string();
+    sampled(bootstrapping.then(|run| run.phase(Phase::Chaos)), true);
+    bootstrapping.then(|run| run.after(4_000)).ask(Delete, failed()).passes();
+    let mut settled = string();
+    sampled(settled.then(|run| run.phase(Phase::Chaos)), false);
+    sampled(&mut settled, true);
+    settled.then(|run| run.after(4_000)).ask(Delete, failed()).breaks("I31");
 }

@@ -21,7 +21,7 @@ pub use shape::{Latency, NodeId, RegionShape, SessionId, Shape};
 
 use serde::{Deserialize, Serialize};
 
-/// Grows whenever a seed would draw another plan or run in another way. A
+/// Grows whenever a seed would draw another plan. A
 /// replay line names it, so that a seed of another version is refused rather
 /// than silently replayed as something else.
 pub const PLAN_VERSION: u32 = 3;

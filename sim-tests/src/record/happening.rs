@@ -170,6 +170,8 @@ pub struct Sample {
     pub clock_offset_ms: i64,
     /// The membership's epoch, and a hash of what the node takes it to be.
     pub membership: (u64, u64),
+    /// A layout is waiting for its new replicas.
+    pub is_rebalancing: bool,
 }
 
 /// As of when a node knows of a region's writes, as it says.

@@ -26,7 +26,6 @@ mod reads_behind_a_repair;
 mod reads_during_a_transfer;
 mod reads_of_all;
 mod redis_failover;
-mod redis_random;
 mod region_cut;
 mod region_lost;
 mod restarts_behind_a_repair;
@@ -128,17 +127,16 @@ pub const SCENES: &[Scenario] = &[
     all_nodes_move::SCENARIO,
 ];
 
-/// All scenarios: the scenes that were thought of, then the random plans with Redis clients, then past failures.
+/// All scenarios: the scenes that were thought of, then past failures.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
-    SCENES.iter().chain([&redis_random::SCENARIO]).chain(FOUND.iter().map(|found| &found.scenario))
+    SCENES.iter().chain(FOUND.iter().map(|found| &found.scenario))
 }
 
 /// The level at which a scenario is played unless another one is asked for: that at which
 /// its plan once failed, or has what it is about; else the core level.
 #[must_use]
 pub fn level_of(name: &str) -> Level {
-    if [late_save::SCENARIO.name, redis_failover::SCENARIO.name, redis_random::SCENARIO.name].contains(&name)
-    {
+    if [late_save::SCENARIO.name, redis_failover::SCENARIO.name].contains(&name) {
         return Level::Full;
     }
     FOUND.iter().find(|found| found.scenario.name == name).map_or(Level::Core, |found| found.level)

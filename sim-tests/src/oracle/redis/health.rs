@@ -5,12 +5,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{NEVER, Operation};
+use super::{History, NEVER, Operation};
 use crate::plan::{Fault, FaultClass, NodeId, Plan, PlannedFault};
 use crate::record::{Happening, LostDisk, NodeState};
 
-/// How long links may take to come back after a network fault, and clocks to be trusted again.
+/// How long links may take to come back after a network fault.
 const RECONNECT_US: u64 = 10_000_000;
+/// How long a clock that is correct again may take to be trusted.
+const CLOCK_RECOVERY_US: u64 = 2_000_000;
 /// How long a ready node may still lack writes that it missed while it was down or frozen.
 const CATCH_UP_US: u64 = 3_000_000;
 /// A write that was acknowledged this long before a fault may still be on its way to a slow replica.
@@ -70,11 +72,15 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    pub(super) fn new(plan: &Plan, events: &[(u64, Happening)]) -> Self {
+    pub(super) fn new(plan: &Plan, history: &History) -> Self {
+        let events = &history.events;
         let regions = plan.shape.regions.iter().map(|_| Region::default()).collect();
         let mut health = Self { regions, faults: Vec::new() };
         for (node, region) in plan.shape.placed() {
             health.regions[region].nodes.push(node);
+            // Nodes are ready before the first layout with their region serves. Until then they forward to other regions.
+            let bootstrap = history.settled_us.get(&node).map(|&until_us| Span { from_us: 0, until_us });
+            health.regions[region].troubles.extend(bootstrap.map(|span| (Trouble::Busy, span)));
         }
         for (planned, span) in fault_spans(plan, events) {
             health.faults.push((planned.fault.class(), span));
@@ -149,7 +155,8 @@ impl Region {
             let is_out_of_bounds = (offset_ms + shift_ms).unsigned_abs() > plan.shape.clock_offset_ms_max / 2;
             // Peers hold back writes from the future until they are due.
             let held_us = shift_ms.max(0).unsigned_abs() * 1_000;
-            (has(node) && is_out_of_bounds).then(|| (Trouble::Clock, span.extended(RECONNECT_US + held_us)))
+            (has(node) && is_out_of_bounds)
+                .then(|| (Trouble::Clock, span.extended(CLOCK_RECOVERY_US + held_us)))
         };
         let trouble = match &planned.fault {
             Fault::RegionCut { region, .. } => is_here(region).then_some((Trouble::Isolated, span)),

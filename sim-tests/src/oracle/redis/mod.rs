@@ -11,6 +11,7 @@ pub(crate) use self::effects::Seen;
 pub(crate) use self::health::Health;
 pub(crate) use self::versions::KeyHistory;
 use super::Oracle;
+use crate::plan::NodeId;
 use crate::plan::redis::{Command, Key};
 use crate::record::{Happening, Phase, RedisCounts, RedisReply, RedisRequest};
 
@@ -75,7 +76,10 @@ pub(crate) struct History {
     operations: BTreeMap<usize, Operation>,
     /// Faults and node states.
     events: Vec<(u64, Happening)>,
+    /// When each node first reported after the start of the faults that no layout was pending.
+    settled_us: BTreeMap<NodeId, u64>,
     order: u64,
+    has_started: bool,
     is_final: bool,
 }
 
@@ -84,7 +88,16 @@ impl History {
         self.order += 1;
         let now = Moment { order: self.order, us: at_us };
         match happening {
-            Happening::Phase(phase) => self.is_final = *phase == Phase::Comparison,
+            Happening::Phase(phase) => {
+                self.has_started |= *phase == Phase::Chaos;
+                self.is_final = *phase == Phase::Comparison;
+            }
+            Happening::Sampled { node, sample } => {
+                let settled_us = self.settled_us.entry(*node).or_insert(NEVER.us);
+                if self.has_started && !sample.is_rebalancing {
+                    *settled_us = at_us.min(*settled_us);
+                }
+            }
             Happening::RedisSent(request) => {
                 let operation = Operation {
                     request: *request,
@@ -122,7 +135,7 @@ impl Oracle {
         if self.redis.operations.is_empty() {
             return Ok(());
         }
-        let health = Health::new(&self.plan, &self.redis.events);
+        let health = Health::new(&self.plan, &self.redis);
         let mut by_key: BTreeMap<Key, Vec<&Operation>> = BTreeMap::new();
         for operation in self.redis.operations.values() {
             by_key.entry(operation.request.key).or_default().push(operation);
@@ -139,7 +152,7 @@ impl Oracle {
         if self.redis.operations.is_empty() {
             return counts;
         }
-        let health = Health::new(&self.plan, &self.redis.events);
+        let health = Health::new(&self.plan, &self.redis);
         for operation in self.redis.operations.values().filter(|operation| !operation.is_final) {
             if !operation.is_acknowledged() {
                 counts.unknown += 1;

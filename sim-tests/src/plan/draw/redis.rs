@@ -44,7 +44,7 @@ pub fn redis_steps(plan: &Plan) -> Vec<Step> {
 /// Whether [`redis_steps`] draws anything for a plan.
 #[must_use]
 pub fn has_redis_workload(plan: &Plan) -> bool {
-    plan.level == Level::Full && plan.scenario.as_ref().is_some_and(|name| name.starts_with(SCENARIO_PREFIX))
+    plan.level == Level::Full && plan.scenario.as_ref().is_none_or(|name| name.starts_with(SCENARIO_PREFIX))
 }
 
 struct Workload<'a> {
