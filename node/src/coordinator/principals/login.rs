@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::Scope;
+use super::sessions_max::excess;
 use crate::coordinator::validity::ended_by_principal;
 use crate::coordinator::write::{Plan, login_of};
 use crate::coordinator::{Coordinator, Deadline, Target, Terms, check_principal};
@@ -131,9 +132,8 @@ impl Coordinator {
         let sessions_max = policy.sessions_max();
         let (own, others): (Vec<&Entry>, Vec<&Entry>) =
             principal.newest_first(now_ms).partition(|entry| entry.key == key);
-        let excess = if sessions_max > 0 { (others.len() + 1).saturating_sub(sessions_max) } else { 0 };
-        let over = self.over(&principal, name, &others, excess, now_ms, deadline).await;
-        if policy.on_sessions_max() == OnSessionsMax::Refuse && over.len() < excess {
+        let over = self.over(&principal, name, &policy, &others, now_ms, deadline).await;
+        if policy.on_sessions_max() == OnSessionsMax::Refuse && over.len() < excess(&policy, others.len()) {
             let message = "the principal has as many sessions as the policy of the namespace allows";
             let failure = Failure::new(Reason::TooManySessions, message);
             return Err(failure.with("limit", sessions_max).with("actual", others.len() - over.len() + 1));

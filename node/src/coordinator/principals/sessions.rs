@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::coordinator::checks::{check_namespace, check_principal, check_reason};
 use crate::coordinator::validity::{Purpose, check_record};
 use crate::coordinator::{Coordinator, Deadline, Receipt, ReceiptWait, Target, Terms, WriteOptions};
-use crate::directory::{Entry, Principal};
+use crate::directory::{Entry, Policy, Principal};
 use crate::engine::Changes;
 use crate::env::Rng;
 use crate::replication::{Consistency, Doubt};
@@ -57,14 +57,14 @@ impl Coordinator {
         of.check()?;
         let now_ms = self.engine.trusted_wall_ms()?;
         let principal = self.load_principal(of.namespace, of.principal, now_ms).await?;
-        let sessions_max = self.load_policy(of.namespace).await?.sessions_max();
-        let ended = principal.settle(sessions_max, now_ms);
+        let policy = self.load_policy(of.namespace).await?;
+        let ended = principal.settle(policy.sessions_max(), now_ms);
         if !ended.change_sets.is_empty() {
             self.settle(of.namespace, of.principal, ended).await;
         }
         let mut sessions = Vec::new();
         for entry in principal.newest_first(now_ms) {
-            sessions.extend(self.listed(of, &principal, entry, now_ms, deadline).await?);
+            sessions.extend(self.listed(of, &principal, &policy, entry, now_ms, deadline).await?);
         }
         Ok(sessions)
     }
@@ -74,6 +74,7 @@ impl Coordinator {
         &self,
         of: PrincipalName<'_>,
         principal: &Principal,
+        policy: &Policy,
         entry: &Entry,
         now_ms: u64,
         deadline: Deadline,
@@ -92,8 +93,7 @@ impl Coordinator {
         let Ok(state) = self.find(self.by_key(entry.key), wait).await else { return Ok(Some(listed)) };
         let Some(state) = state else { return Ok(None) };
         let mut view = SessionView::open(&state, &self.decode_limits)?;
-        let policy = self.load_policy(of.namespace).await?;
-        let Ok(valid) = check_record(&mut view, Purpose::Inspect, &policy, now_ms)? else { return Ok(None) };
+        let Ok(valid) = check_record(&mut view, Purpose::Inspect, policy, now_ms)? else { return Ok(None) };
         let Some(auth) = valid.auth.filter(|auth| auth.principal == of.principal) else { return Ok(None) };
         if principal.ended_since(&entry.key, &auth.epoch_seen, policy.sessions_max(), now_ms).is_some() {
             return Ok(None);

@@ -50,7 +50,10 @@ impl<'r> Transaction<'r> {
             key.load(&mut opened).map(|()| key)
         };
         let keys: SmallVec<[Key<'r>; 1]> = keys.into_iter().map(open).collect::<Answer<_>>()?;
-        let index = keys.iter().enumerate().map(|(index, key)| (key.name, index)).collect();
+        let index = match keys.len() {
+            1 => BTreeMap::new(),
+            _ => keys.iter().enumerate().map(|(index, key)| (key.name, index)).collect(),
+        };
         Ok(Self { context, keys, index, undeclared: BTreeMap::new(), reply_bytes: 0 })
     }
 

@@ -133,6 +133,7 @@ impl Keys {
     /// The record key under which a new Redis key is stored.
     pub(crate) fn locate(&self, namespace: &str, name: &[u8]) -> Key {
         let secret = &self.id_secrets.current;
+        // Most keys are their own ID. `first_id` would also validate them as UTF-8, which slows down `GET`.
         match name::is_own_id(name) {
             true => Key::derive_from_bytes(secret, namespace, name),
             false => Key::derive(secret, namespace, &name::first_id(name)),
