@@ -143,6 +143,7 @@ plants! {
         StaleSaveIsStored "stale-save-is-stored" "The `if_seen_absent` rule stores a write whose connection read the deleted session (I28).",
         AckSkipsReplicas "ack-skips-replicas" "A Redis write is acknowledged before the region's replicas have applied it (I29).",
         ReadWithoutLease "read-without-lease" "A replica serves Redis reads after its lease has expired (I29).",
+        LeaseSkipsListedWrites "lease-skips-listed-writes" "A lease counts before the writes that its grant lists have arrived (I29).",
         CommitSkipsVersionCheck "commit-skips-version-check" "An owner commits a write although the key has changed since it was read (I30).",
         KeyLockIsIgnored "key-lock-is-ignored" "A transaction gets the lock of a key that another one holds (I30).",
         MergeIgnoresGenerations "merge-ignores-generations" "A write from before a delete is merged into the key's next generation (I28).",

@@ -69,6 +69,7 @@ fn plan_of(plant: Plant, scenario: Option<&Scenario>, seed: u64) -> Plan {
         Plant::KeysLookAlike => Some("wrong-key"),
         Plant::NewAddressIsNotHeard => Some("most-nodes-move"),
         Plant::LateSaveBeginsAnew => Some("late-save"),
+        Plant::LeaseSkipsListedWrites => Some("redis-long-freeze"),
         Plant::StaleSaveIsStored
         | Plant::AckSkipsReplicas
         | Plant::ReadWithoutLease

@@ -26,6 +26,7 @@ mod reads_behind_a_repair;
 mod reads_during_a_transfer;
 mod reads_of_all;
 mod redis_failover;
+mod redis_long_freeze;
 mod region_cut;
 mod region_lost;
 mod restarts_behind_a_repair;
@@ -109,6 +110,7 @@ pub const SCENES: &[Scenario] = &[
     logout_race::SCENARIO,
     late_save::SCENARIO,
     redis_failover::SCENARIO,
+    redis_long_freeze::SCENARIO,
     ahead_of_replication::SCENARIO,
     reads_of_all::SCENARIO,
     reads_behind_a_repair::SCENARIO,
@@ -136,7 +138,9 @@ pub fn all() -> impl Iterator<Item = &'static Scenario> {
 /// its plan once failed, or has what it is about; else the core level.
 #[must_use]
 pub fn level_of(name: &str) -> Level {
-    if [late_save::SCENARIO.name, redis_failover::SCENARIO.name].contains(&name) {
+    if [late_save::SCENARIO.name, redis_failover::SCENARIO.name, redis_long_freeze::SCENARIO.name]
+        .contains(&name)
+    {
         return Level::Full;
     }
     FOUND.iter().find(|found| found.scenario.name == name).map_or(Level::Core, |found| found.level)

@@ -422,7 +422,7 @@ impl Core {
         for neighbor in self.leases.neighbors.values_mut() {
             while let Some((grant, listed)) = neighbor.pending.front_mut() {
                 listed.retain(is_lacking);
-                if !listed.is_empty() {
+                if !listed.is_empty() && !planted!(LeaseSkipsListedWrites) {
                     break;
                 }
                 let grant = *grant;
