@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::LazyLock;
 
 use blake3::hazmat::{ContextKey, HasherExt, hash_derive_key_context};
+use bytes::BufMut;
 use smallvec::SmallVec;
 
 /// A slice of the key space; placement works on these.
@@ -74,11 +75,14 @@ impl Key {
     pub fn global(secret: &[u8; 32], kind: &str, parts: &[&str]) -> Self {
         let mut key = [0; 16];
         key[..2].copy_from_slice(&GLOBAL);
-        let mut input = Input::new();
-        for part in std::iter::once(&kind).chain(parts) {
+        let parts = std::iter::once(&kind).chain(parts);
+        // Requests of logged-in sessions derive these keys. Filling a sized buffer is much faster than extending a `SmallVec`.
+        let mut input = Input::from_elem(0, parts.clone().map(|part| size_of::<u64>() + part.len()).sum());
+        let mut rest = &mut input[..];
+        for part in parts {
             // With its length, so that no two lists of parts are the same bytes.
-            input.extend_from_slice(&(part.len() as u64).to_be_bytes());
-            input.extend_from_slice(part.as_bytes());
+            rest.put_u64(part.len() as u64);
+            rest.put_slice(part.as_bytes());
         }
         key[2..].copy_from_slice(&blake3::keyed_hash(secret, &input).as_bytes()[..14]);
         Self(key)
@@ -110,5 +114,25 @@ impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // Enough to tell records apart in a log, too little to name one.
         write!(f, "Key({:02x}{:02x}..)", self.0[0], self.0[1])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_global_key_hashes_each_part_after_its_length() {
+        // The long part does not fit the inline buffer.
+        for part in ["ada".to_owned(), "a".repeat(200)] {
+            let input = [
+                b"\0\0\0\0\0\0\0\x04user\0\0\0\0\0\0\0",
+                &[u8::try_from(part.len()).unwrap()][..],
+                part.as_bytes(),
+            ]
+            .concat();
+            let key = Key::global(&[7; 32], "user", &[&part]);
+            assert_eq!(key.0[2..], blake3::keyed_hash(&[7; 32], &input).as_bytes()[..14]);
+        }
     }
 }

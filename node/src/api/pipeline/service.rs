@@ -4,15 +4,15 @@
 use std::convert::Infallible;
 use std::task::{Context, Poll};
 
-use bytes::{BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 use futures::future::BoxFuture;
+use prost::Message;
 use sojourn_proto::session::v1::PipelineRequest;
 use sojourn_proto::session::v1::session_service_server::SessionServiceServer;
 use tonic::body::Body;
-use tonic::codec::{Codec, EncodeBuf, Encoder};
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::server::{Grpc, NamedService, StreamingService};
 use tonic::{Request, Response, Status, Streaming};
-use tonic_prost::{ProstCodec, ProstDecoder};
 use tower::Service;
 
 use super::Answers;
@@ -82,14 +82,25 @@ impl Codec for EncodedAnswers {
     type Encode = Bytes;
     type Decode = PipelineRequest;
     type Encoder = Self;
-    type Decoder = ProstDecoder<PipelineRequest>;
+    type Decoder = Self;
 
     fn encoder(&mut self) -> Self {
         Self
     }
 
-    fn decoder(&mut self) -> Self::Decoder {
-        ProstCodec::<PipelineRequest, PipelineRequest>::default().decoder()
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Decoder for EncodedAnswers {
+    type Item = PipelineRequest;
+    type Error = Status;
+
+    /// Like tonic's decoder, but splits the message off first, without a copy: `Bytes` is cheaper to advance field by field.
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<PipelineRequest>, Status> {
+        let message = buffer.copy_to_bytes(buffer.remaining());
+        PipelineRequest::decode(message).map(Some).map_err(|error| Status::internal(error.to_string()))
     }
 }
 
