@@ -9,6 +9,7 @@ use sojourn_proto::directory::v1 as directory;
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
 use sojourn_proto::session::v1 as pb;
 use tonic::Code;
+use tonic_types::StatusExt;
 
 use crate::redis::{Redis, listening};
 use crate::support::nodes::{TestNode, World, assert_refused, free_address, until};
@@ -122,12 +123,20 @@ async fn a_logout_of_a_key_without_a_ttl_outlasts_the_record_of_the_logout() {
     let (namespace, principal) = ("redis".into(), "ada".into());
     let end = directory::EndAllSessionsRequest { namespace, principal, ..Default::default() };
     DirectoryServiceClient::new(node.channel.clone()).end_all_sessions(end).await.unwrap();
+    let has_tombstone = async || {
+        let get = pb::GetRequest { namespace: "redis".into(), session_id: KEY.into(), ..Default::default() };
+        let denial = node.sessions().get(get).await.unwrap_err().get_details_error_info().unwrap();
+        denial.metadata.contains_key("revoked_at_ms")
+    };
+    assert!(!has_tombstone().await);
     for _ in 0..15 {
         tokio::time::pause();
         tokio::time::advance(Duration::from_secs(61)).await;
         tokio::time::resume();
         assert_eq!(redis.ask(&format!("GET {KEY}")).await, "nil");
     }
+    // The pass runs in the background, and must finish before the global logout is forgotten.
+    until("the key has its own tombstone", has_tombstone).await;
     calendar.pass_days(400);
     until("only the plain key is left", async || node.status().await.unwrap().sessions == MARKERS + 1).await;
     redis.assert_all(&[(&format!("GET {KEY}"), "nil"), ("GET plain", "v"), ("TTL plain", "-1")]).await;
