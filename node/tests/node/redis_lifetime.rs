@@ -48,8 +48,9 @@ async fn start() -> (World, TestNode, Redis, Arc<Calendar>) {
     let (world, address, calendar) =
         (World::new(&[("eu", "eu-1")]), free_address(), Arc::new(Calendar::default()));
     let env = Environment { clock: calendar.clone(), ..Environment::real() };
-    let node =
-        world.start_in(env, 0, &format!("[engine]\nsweep_interval_ms = 500\n{}", listening(&address))).await;
+    // One test skips 15 minutes of the runtime's clock, which a disk write in flight would take for a stalled disk.
+    let engine = "[engine]\nsweep_interval_ms = 500\ndisk_timeout_ms = 3600000\n";
+    let node = world.start_in(env, 0, &format!("{engine}{}", listening(&address))).await;
     (world, node, Redis::connect(&address).await, calendar)
 }
 
