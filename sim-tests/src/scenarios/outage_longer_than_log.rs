@@ -17,8 +17,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 fn plan(seed: u64, level: Level) -> Plan {
     let mut story = Story::new(SCENARIO.name, seed, level);
-    story.settings().block_bytes_max = 1 << 10;
-    story.settings().log_disk_bytes_max = 4 << 10;
+    story.short_logs();
     story.settings().checkpoint_interval_ms = 1_000;
     story.settings().removal_margin_ms = 1_000;
     story.settings().sweep_interval_ms = 1_000;

@@ -23,9 +23,9 @@ const BACK_MS: u64 = 45_000;
 
 fn plan(seed: u64, level: Level) -> Plan {
     let mut story = Story::new(SCENARIO.name, seed, level);
+    story.short_logs();
     let settings = story.settings();
     (settings.partition_count, settings.clients) = (1, 18);
-    (settings.block_bytes_max, settings.log_disk_bytes_max) = (1 << 10, 4 << 10);
     settings.transfer_chunk_bytes_max = Some(4 << 10);
     settings.lan = Latency { us_min: 20_000, us_max: 60_000 };
     let away = story.any_node();

@@ -19,12 +19,7 @@ const FAULT_INTERVAL_MS: u64 = 6_000;
 
 fn plan(seed: u64, level: Level) -> Plan {
     let mut story = Story::new(SCENARIO.name, seed, level);
-    let shape = story.settings();
-    shape.regions.truncate(2);
-    shape.regions[0].nodes = NODES;
-    shape.regions[1].nodes = 1;
-    shape.replicas_per_region = REPLICAS;
-    shape.clock_offsets_ms.truncate(usize::from(NODES) + 1);
+    story.one_main_region(NODES, REPLICAS);
     story.users_work_throughout();
     for number in 0..FAULTS {
         let start_ms = 3_000 + number * FAULT_INTERVAL_MS;

@@ -19,15 +19,9 @@ const FREEZE_INTERVAL_MS: u64 = 28_000;
 
 fn plan(seed: u64, level: Level) -> Plan {
     let mut story = Story::new(SCENARIO.name, seed, level);
-    let shape = story.settings();
-    shape.regions.truncate(2);
-    shape.regions[0].nodes = NODES;
-    shape.regions[1].nodes = 1;
-    shape.replicas_per_region = u32::from(NODES);
-    shape.clock_offsets_ms.truncate(usize::from(NODES) + 1);
-    shape.block_bytes_max = 1 << 10;
-    shape.log_disk_bytes_max = 4 << 10;
-    shape.checkpoint_interval_ms = 1_000;
+    story.one_main_region(NODES, u32::from(NODES));
+    story.short_logs();
+    story.settings().checkpoint_interval_ms = 1_000;
     story.users_work_throughout();
     for number in 0..FREEZES {
         let start_ms = 3_000 + number * FREEZE_INTERVAL_MS;

@@ -45,6 +45,23 @@ impl Story {
         &mut self.plan.shape
     }
 
+    /// Two regions: the first has `nodes` nodes, and the second has one.
+    pub(super) fn one_main_region(&mut self, nodes: u16, replicas: u32) {
+        let shape = self.settings();
+        shape.regions.truncate(2);
+        shape.regions[0].nodes = nodes;
+        shape.regions[1].nodes = 1;
+        shape.replicas_per_region = replicas;
+        shape.clock_offsets_ms.truncate(usize::from(nodes) + 1);
+    }
+
+    /// Logs are truncated so soon that a returning node needs a state transfer.
+    pub(super) fn short_logs(&mut self) {
+        let shape = self.settings();
+        shape.block_bytes_max = 1 << 10;
+        shape.log_disk_bytes_max = 4 << 10;
+    }
+
     /// A number from a range.
     pub(super) fn draw(&mut self, range: Range<u64>) -> u64 {
         if range.is_empty() { range.start } else { self.rng.random_range(range) }
