@@ -1,6 +1,6 @@
 //! Principals and policies, in several regions.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use sojourn_client::directory_types::Policy;
 use sojourn_client::{Auth, Changes, Client, Consistency, Created, Error, WatchEvent, WatchKind};
@@ -8,7 +8,14 @@ use sojourn_client::{Auth, Changes, Client, Consistency, Created, Error, WatchEv
 use crate::harness::{Cluster, eventually};
 
 async fn log_in(client: &Client, principal: &str, device: &str) -> Result<Created, Error> {
-    client.create("shop").changes(Changes::new().auth(Auth::new(principal)).device(device)).await
+    let created = client.create("shop").changes(Changes::new().auth(Auth::new(principal)).device(device)).await?;
+    // Only the clock orders logins in different regions, and it counts milliseconds.
+    let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
+    let logged_in_ms = now_ms();
+    while now_ms() == logged_in_ms {
+        tokio::task::yield_now().await;
+    }
+    Ok(created)
 }
 
 async fn is_live(client: &Client, session: &Created) -> bool {

@@ -144,7 +144,7 @@ impl Coordinator {
             _ => device.into(),
         };
         let region = self.router.region().into();
-        let entry = Entry { login_ms: now_ms, key, deadline_ms, region, device };
+        let entry = Entry { login_ms: principal.next_login_ms(now_ms), key, deadline_ms, region, device };
         let changes = principal.login(&entry, sessions_max, &over, now_ms);
         self.list(namespace, name, changes, deadline).await?;
         Ok(principal.epoch())

@@ -144,6 +144,17 @@ impl Principal {
         entries.into_iter()
     }
 
+    /// The time under which a new login is listed. Entries with equal times sort by their random keys, so a login in the
+    /// same millisecond as the previous one could otherwise be evicted instead of it.
+    #[must_use]
+    pub fn next_login_ms(&self, now_ms: u64) -> u64 {
+        /// How far a burst of logins may run ahead of the clock.
+        const LEAD_MS_MAX: u64 = 50;
+
+        let times = self.sessions.values().map(|entry| entry.login_ms);
+        times.filter(|at_ms| (now_ms..now_ms + LEAD_MS_MAX).contains(at_ms)).max().map_or(now_ms, |at_ms| at_ms + 1)
+    }
+
     /// Whether a session is among [`Self::newest_first`].
     #[must_use]
     pub fn lists(&self, key: &Key, now_ms: u64) -> bool {

@@ -263,3 +263,14 @@ fn a_record_without_ends_is_told_at_a_glance() {
     here.log_out_everywhere(1, None);
     assert!(ends_any(&here));
 }
+
+#[test]
+fn logins_within_one_millisecond_keep_their_order() {
+    let mut replica = Replica::new(1);
+    for number in [9, 5, 7] {
+        replica.log_in(number, replica.principal().next_login_ms(NOW_MS), 2);
+    }
+    let listed: Vec<u8> = replica.principal().newest_first(NOW_MS).map(|entry| entry.key.0[0]).collect();
+    assert_eq!(listed, [7, 5]);
+    assert_eq!(replica.principal().next_login_ms(NOW_MS + 3), NOW_MS + 3);
+}
