@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::Path;
 
+use sojourn_files::text;
 use thiserror::Error;
 
 use crate::cache::ReadCacheConfig;
@@ -54,8 +55,9 @@ impl TlsConfig {
 }
 
 fn read(file: &Path) -> Result<String, ConfigError> {
-    std::fs::read_to_string(file)
-        .map_err(|error| ConfigError::File { file: file.display().to_string(), problem: error.to_string() })
+    let pem = text::read_pem(file)
+        .map_err(|error| ConfigError::File { file: text::display_path(file), problem: error.to_string() })?;
+    Ok(pem.as_str().to_owned())
 }
 
 impl fmt::Debug for TlsConfig {

@@ -52,13 +52,6 @@ impl ConfigError {
         Self::InFile { path: path.to_owned(), detail: self.to_string() }
     }
 
-    /// One line, where the parser would draw a picture.
-    pub(crate) fn malformed(text: &str, error: &toml::de::Error) -> Self {
-        let before = error.span().and_then(|span| text.get(..span.start));
-        let line = before.map_or(1, |before| 1 + before.matches('\n').count());
-        Self::Malformed { line, detail: error.message().replace('\n', " ") }
-    }
-
     /// Checks a number against a range.
     pub(crate) fn check_range<T: PartialOrd + std::fmt::Display>(
         field: &str,

@@ -68,7 +68,7 @@ pub fn main() -> ExitCode {
 
 #[allow(clippy::print_stderr, reason = "logs may not be set up when this is needed")]
 fn tell(error: &RunError) {
-    eprintln!("sojournd: {error}");
+    eprintln!("sojournd: {}", sojourn_net::hide_credentials(&error.to_string()));
 }
 
 #[allow(clippy::print_stdout, reason = "it is what was asked for")]

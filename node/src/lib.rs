@@ -53,4 +53,5 @@ mod supervisor;
 pub mod telemetry;
 mod token_endpoints;
 pub mod tokens;
+mod toml_file;
 pub mod transport;

@@ -1,38 +1,56 @@
 //! What the process tells those that started it, and hears from them.
 
+use std::ffi::OsStr;
 use std::io;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use sd_notify::NotifyState;
 use tokio::sync::oneshot;
 use tokio::sync::watch;
 
 /// Tells systemd when the node takes calls for the first time, and that its tasks still run, if it asks
 /// for that. Runs for ever.
 pub(crate) async fn tell_systemd(mut readiness: watch::Receiver<bool>) {
-    let mut watchdog_us = 0;
-    let is_watched = sd_notify::watchdog_enabled(false, &mut watchdog_us);
     let is_alive = async {
-        if is_watched {
+        if let Some(timeout) = watchdog_timeout() {
             loop {
-                tell(&[NotifyState::Watchdog]);
-                tokio::time::sleep(Duration::from_micros(watchdog_us / 3)).await;
+                notify("WATCHDOG=1\n");
+                tokio::time::sleep(timeout / 3).await;
             }
         }
     };
     let is_ready = async {
         if readiness.wait_for(|ready| *ready).await.is_ok() {
-            tell(&[NotifyState::Ready]);
+            notify("READY=1\n");
         }
     };
     tokio::join!(is_alive, is_ready);
     std::future::pending().await
 }
 
-fn tell(state: &[NotifyState<'_>]) {
-    if let Err(error) = sd_notify::notify(false, state) {
-        tracing::warn!(%error, "systemd cannot be told how the node is");
+/// As sd_watchdog_enabled(3).
+fn watchdog_timeout() -> Option<Duration> {
+    let is_ours = std::env::var("WATCHDOG_PID").ok().is_none_or(|pid| pid == std::process::id().to_string());
+    let microseconds = std::env::var("WATCHDOG_USEC").ok()?.parse().ok()?;
+    (is_ours && microseconds > 0).then(|| Duration::from_micros(microseconds))
+}
+
+/// As sd_notify(3). The `sd-notify` crate does not support abstract sockets.
+fn notify(state: &str) {
+    let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
+    let send = || UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &socket_address(&socket)?);
+    if let Err(error) = send() {
+        tracing::warn!(%error, "cannot notify systemd");
     }
+}
+
+fn socket_address(socket: &OsStr) -> io::Result<SocketAddr> {
+    #[cfg(target_os = "linux")]
+    if let Some(name) = socket.as_encoded_bytes().strip_prefix(b"@") {
+        use std::os::linux::net::SocketAddrExt;
+        return SocketAddr::from_abstract_name(name);
+    }
+    SocketAddr::from_pathname(socket)
 }
 
 /// Completes once standard input ends: with the parent that holds its other end, however that ends.

@@ -26,6 +26,7 @@ mod wan;
 
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{CommandFactory, FromArgMatches};
 
 use self::args::{Cli, Command, ImportCommand, Named};
@@ -40,7 +41,7 @@ pub(crate) fn node_main() -> ExitCode {
 
 /// Runs the command line.
 pub(crate) fn main() -> ExitCode {
-    let matches = Cli::command().get_matches();
+    let matches = Cli::command().try_get_matches().unwrap_or_else(|error| without_credentials(error).exit());
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let output = Output::new(cli.format());
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
@@ -55,6 +56,16 @@ pub(crate) fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => report(&output, &error),
     }
+}
+
+/// Usage errors quote the argument, which may be a URL with a password.
+fn without_credentials(mut error: clap::Error) -> clap::Error {
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
+        if let Some(ContextValue::String(text)) = error.get(kind) {
+            error.insert(kind, ContextValue::String(sojourn_net::hide_credentials(text)));
+        }
+    }
+    error
 }
 
 fn report(output: &Output, error: &CliError) -> ExitCode {

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, DigitallySignedStruct, OtherError, RootCertStore, SignatureScheme};
+use sojourn_files::pem::{self, PemError};
 
 use super::identity::Expected;
 use crate::config::{ConfigError, TlsConfig};
@@ -34,11 +34,11 @@ impl Credentials {
             roots.add(authority).map_err(|_| invalid("tls.ca_pem", "is not usable as an authority"))?;
         }
         let chain = certificates("tls.cert_pem", &tls.cert_pem)?;
-        let key = PrivateKeyDer::from_pem_slice(tls.key_pem.as_bytes())
-            .map_err(|_| invalid("tls.key_pem", "holds no private key in PEM"))?;
+        let key = pem::private_key(&tls.key_pem).map_err(|error| invalid("tls.key_pem", error))?;
+        let own = pem::certified_key(&chain, &key).map_err(|error| {
+            invalid(if error == PemError::ReversedChain { "tls.cert_pem" } else { "tls.key_pem" }, error)
+        })?;
         let provider = Arc::new(ring::default_provider());
-        let own = CertifiedKey::from_der(chain, key, &provider);
-        let own = own.map_err(|_| invalid("tls.key_pem", "does not fit tls.cert_pem"))?;
         Ok(Self { roots, own: Arc::new(own.into()), provider })
     }
 
@@ -58,16 +58,12 @@ impl Credentials {
     }
 }
 
-fn certificates(field: &'static str, pem: &str) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    match found {
-        Ok(certificates) if !certificates.is_empty() => Ok(certificates),
-        _ => Err(invalid(field, "holds no certificate in PEM")),
-    }
+fn certificates(field: &'static str, text: &str) -> Result<Vec<CertificateDer<'static>>, ConfigError> {
+    pem::certificates(text).map_err(|error| invalid(field, error))
 }
 
-fn invalid(field: &'static str, problem: &str) -> ConfigError {
-    ConfigError::Invalid { field, problem: problem.to_owned() }
+fn invalid(field: &'static str, problem: impl ToString) -> ConfigError {
+    ConfigError::Invalid { field, problem: problem.to_string() }
 }
 
 /// Checks the chain as usual and the URI name in place of a host name. Both

@@ -8,7 +8,8 @@ use sojourn_client::{Auth, Changes, Client, Consistency, Created, Error, WatchEv
 use crate::harness::{Cluster, eventually};
 
 async fn log_in(client: &Client, principal: &str, device: &str) -> Result<Created, Error> {
-    let created = client.create("shop").changes(Changes::new().auth(Auth::new(principal)).device(device)).await?;
+    let created =
+        client.create("shop").changes(Changes::new().auth(Auth::new(principal)).device(device)).await?;
     // Only the clock orders logins in different regions, and it counts milliseconds.
     let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
     let logged_in_ms = now_ms();

@@ -3,8 +3,10 @@
 
 mod address;
 mod connect;
+mod credentials;
 mod redial;
 
 pub use address::{check_address, split_address};
 pub use connect::{connect, connect_first};
+pub use credentials::hide_credentials;
 pub use redial::redial_if_stale;

@@ -51,7 +51,7 @@ struct Grant {
     roles: Vec<Role>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Limit {
     client: String,
@@ -60,7 +60,7 @@ struct Limit {
     connections_max: Option<u32>,
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Quota {
     namespace: String,
@@ -83,7 +83,7 @@ impl Grants {
     /// # Errors
     /// Says what is wrong, and where.
     pub fn parse(text: &str) -> Result<Self, GrantsError> {
-        let file: File = toml::from_str(text).map_err(|error| ConfigError::malformed(text, &error))?;
+        let file: File = crate::toml_file::parse(text)?;
         if file.grant.len() + file.limit.len() + file.quota.len() > ENTRIES_MAX {
             let detail = format!("there are more than {ENTRIES_MAX} grants, limits and quotas");
             return Err(ConfigError::Malformed { line: 1, detail }.into());
@@ -95,7 +95,8 @@ impl Grants {
         }
         for (number, limit) in (1..).zip(file.limit) {
             limit.validate(number)?;
-            grants.limits.insert(limit.client.clone(), limit);
+            let earlier = grants.limits.remove(&limit.client).unwrap_or_default();
+            grants.limits.insert(limit.client.clone(), limit.or(&earlier));
         }
         for (number, quota) in (1..).zip(file.quota) {
             let namespace = &quota.namespace;
@@ -112,7 +113,10 @@ impl Grants {
                     "a number, unless bytes_max is set",
                 ));
             }
-            grants.quotas.insert(namespace.clone(), quota);
+            let earlier = grants.quotas.remove(namespace).unwrap_or_default();
+            let sessions_max = quota.sessions_max.or(earlier.sessions_max);
+            let bytes_max = quota.bytes_max.or(earlier.bytes_max);
+            grants.quotas.insert(namespace.clone(), Quota { sessions_max, bytes_max, ..quota });
         }
         Ok(grants)
     }
@@ -170,6 +174,16 @@ impl Grants {
 }
 
 impl Limit {
+    /// Keeps the limits that an earlier entry for the same client has set and this one has not.
+    fn or(self, earlier: &Self) -> Self {
+        Self {
+            calls_per_second_max: self.calls_per_second_max.or(earlier.calls_per_second_max),
+            calls_under_way_max: self.calls_under_way_max.or(earlier.calls_under_way_max),
+            connections_max: self.connections_max.or(earlier.connections_max),
+            client: self.client,
+        }
+    }
+
     fn validate(&self, number: usize) -> Result<(), GrantsError> {
         check_client("limit", number, &self.client)?;
         let limits = [

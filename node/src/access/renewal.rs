@@ -26,7 +26,7 @@ impl Grants {
     /// # Errors
     /// It cannot be read, or says what grants do not say.
     pub fn read(path: &Path) -> Result<Self, GrantsError> {
-        let text = std::fs::read_to_string(path).map_err(|error| GrantsError::Unreadable {
+        let text = sojourn_files::text::read(path).map_err(|error| GrantsError::Unreadable {
             path: path.display().to_string(),
             detail: error.to_string(),
         })?;

@@ -140,3 +140,13 @@ fn a_file_is_taken_whole_or_not_at_all() {
     assert!(Grants::parse(&saved).unwrap().knows("shop"), "as Windows saves it");
     assert!(!Grants::parse("").unwrap().knows("shop"));
 }
+
+#[test]
+fn entries_for_the_same_client_or_namespace_add_up() {
+    let text = "[[limit]]\nclient = 'a'\nconnections_max = 2\n[[limit]]\nclient = 'a'\ncalls_per_second_max = 5\n\
+                [[quota]]\nnamespace = 'x'\nbytes_max = '2GB'\n[[quota]]\nnamespace = 'x'\nsessions_max = 7";
+    let grants = Grants::parse(text).unwrap();
+    assert_eq!((grants.connections_max("a"), grants.calls_per_second_max("a")), (Some(2), Some(5)));
+    let quota = grants.quota("x").unwrap();
+    assert_eq!((quota.bytes_max, quota.sessions_max), (Some(2_000_000_000), Some(7)));
+}

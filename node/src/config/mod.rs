@@ -3,6 +3,7 @@
 mod access;
 mod api;
 mod node;
+mod paths;
 mod redis;
 
 use std::path::Path;
@@ -77,7 +78,7 @@ impl Config {
     /// Names the file, and the field with what was given and what is allowed.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let shown = path.display().to_string();
-        let text = std::fs::read_to_string(path)
+        let text = sojourn_files::text::read(path)
             .map_err(|error| ConfigError::Unreadable { path: shown.clone(), detail: error.to_string() })?;
         let config = Self::parse(&text).map_err(|error| error.in_file(&shown))?;
         Ok(config)
@@ -88,7 +89,8 @@ impl Config {
     /// # Errors
     /// Names the field with what was given and what is allowed.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
-        let mut config: Self = toml::from_str(text).map_err(|error| ConfigError::malformed(text, &error))?;
+        let mut config: Self = crate::toml_file::parse(text)?;
+        config.expand_home(std::env::home_dir().as_deref())?;
         config.node.fill_in(|name| std::env::var(name).ok())?;
         config.validate()?;
         Ok(config)

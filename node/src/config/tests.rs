@@ -170,3 +170,42 @@ fn a_file_error_names_the_file() {
     std::fs::write(&path, "[node]\n").unwrap();
     assert!(Config::read(&path).unwrap_err().to_string().contains("node.toml"));
 }
+
+#[test]
+fn durations_and_sizes_may_have_units() {
+    let more = "[engine]\ncache_bytes_max = '2GiB'\n[api]\ndrain_timeout_ms = '1.1s'\ncall_timeout_max_ms = \"30 m\"\n\
+                [redis]\nusers = { many_bytes = '1MB' }\n[keys]";
+    let config = Config::parse(&SMALL.replace("[keys]", more)).unwrap();
+    assert_eq!(config.engine.cache_bytes_max, 2 << 30);
+    assert_eq!((config.api.drain_timeout_ms, config.api.call_timeout_max_ms), (1_100, 1_800_000));
+    assert_eq!(config.redis.users["many_bytes"], Path::new("1MB"));
+}
+
+#[test]
+fn a_wrong_type_or_unit_names_the_key() {
+    for (setting, expected) in [
+        ("calls_max = 'many'", "api.calls_max: invalid type"),
+        ("metrics_need_login = 1", "api.metrics_need_login: invalid type"),
+        ("token_clients = { gateway = 1 }", "api.token_clients: invalid type"),
+        ("drain_timeout_ms = -1", "api.drain_timeout_ms: invalid value"),
+        ("drain_timeout_ms = '2GiB'", "api.drain_timeout_ms: write a number and a unit"),
+        ("drain_timeout_ms = '500us'", "api.drain_timeout_ms: write a whole number"),
+        ("feed_message_bytes = '30m'", "api.feed_message_bytes: write a number and a unit"),
+    ] {
+        let error = refused("[keys]", &format!("[api]\n{setting}\n[keys]"));
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn a_tilde_is_the_home_directory_in_every_path() {
+    let mut file: toml::Table = Config::default_text().parse().unwrap();
+    let settings = file.iter_mut().flat_map(|(_, section)| section.as_table_mut().unwrap());
+    let paths = settings.filter(|(key, _)| key.ends_with("file") || key.ends_with("_dir"));
+    let count = paths.map(|(_, value)| *value = "~/x".into()).count();
+    let config: Config = file.try_into().unwrap();
+    let mut expanded = config.clone();
+    expanded.expand_home(Some(Path::new("/home/ada"))).unwrap();
+    assert_eq!(toml::to_string(&expanded).unwrap().matches("/home/ada/x").count(), count);
+    assert!(config.clone().expand_home(None).unwrap_err().to_string().starts_with("node.data_dir is"));
+}

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use zeroize::{Zeroize, Zeroizing};
+use sojourn_files::text;
+use zeroize::Zeroize;
 
 use super::KeyFingerprint;
 
@@ -42,11 +43,10 @@ impl ClusterKey {
     /// # Errors
     /// If it cannot be read or holds something else.
     pub fn read(path: &Path) -> Result<Self, KeyError> {
-        let shown = || path.display().to_string();
-        let text = std::fs::read_to_string(path)
-            .map(Zeroizing::new)
+        let shown = || text::display_path(path);
+        let text = text::read(path)
             .map_err(|error| KeyError::Unreadable { path: shown(), detail: error.to_string() })?;
-        let key = Self::parse(text.trim_start_matches('\u{feff}').trim());
+        let key = Self::parse(text.trim());
         key.ok_or_else(|| KeyError::Malformed { path: shown() })
     }
 

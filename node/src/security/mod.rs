@@ -8,6 +8,7 @@ mod own_certificate;
 mod password;
 mod renewal;
 pub mod tls;
+mod trust;
 
 pub use fingerprint::KeyFingerprint;
 pub use id_keys::IdKeys;

@@ -36,7 +36,7 @@ fn as_server(
     host: &str,
     now: UnixTime,
 ) -> Result<(), String> {
-    let verifier = WebPkiServerVerifier::builder_with_provider(parts.roots.clone(), provider()).build();
+    let verifier = WebPkiServerVerifier::builder_with_provider(parts.trust.roots.clone(), provider()).build();
     let verifier = verifier.map_err(|error| error.to_string())?;
     let name = ServerName::try_from(host.to_owned())
         .map_err(|_| format!("node.advertise: {host:?} is neither a host name nor an address"))?;
@@ -50,7 +50,8 @@ fn as_client(
     intermediates: &[CertificateDer<'_>],
     now: UnixTime,
 ) -> Result<(), String> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&parts.roots), provider()).build();
+    let verifier =
+        WebPkiClientVerifier::builder_with_provider(Arc::clone(&parts.trust.roots), provider()).build();
     let verifier = verifier.map_err(|error| error.to_string())?;
     let verified = verifier.verify_client_cert(leaf, intermediates, now);
     verified.map(drop).map_err(|error| remedy(&error, "clientAuth", ""))

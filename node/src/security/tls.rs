@@ -5,19 +5,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, UnixTime};
+use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
-use rustls::server::danger::ClientCertVerifier;
+use rustls::sign::SingleCertAndKey;
 use rustls::time_provider::TimeProvider;
-use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use serde::{Deserialize, Serialize};
+use sojourn_files::pem::{self, PemError};
+use sojourn_files::text;
 use tokio::sync::watch;
 
 use super::identity::{IdentityError, PeerIdentity};
 use super::own_certificate;
+use super::trust::{ClientVerifier, Trust, is_signed_by_any};
 use crate::env::Clock;
 
 pub(super) const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -52,8 +53,6 @@ struct Loaded {
     client: Arc<ClientConfig>,
     /// For clients without certificates.
     open: Arc<ServerConfig>,
-    /// Judges whoever connects.
-    callers: Arc<dyn ClientCertVerifier>,
     parts: Arc<Parts>,
 }
 
@@ -69,6 +68,16 @@ pub enum TlsError {
         path: String,
         /// What was wrong.
         detail: String,
+    },
+    /// The key and the certificate do not belong together.
+    #[error("cannot use the certificate {cert_path} with the key {key_path}: {reason}")]
+    Pair {
+        /// The certificate file.
+        cert_path: String,
+        /// The key file.
+        key_path: String,
+        /// The cause.
+        reason: PemError,
     },
     /// The pieces do not fit together.
     #[error("the TLS files cannot be used: {0}")]
@@ -104,23 +113,23 @@ impl NodeTls {
         own: &PeerIdentity,
         clock: Arc<dyn Clock>,
     ) -> Result<Self, TlsError> {
-        let chain: Vec<CertificateDer<'_>> = read_pem("the certificate", "certificate", &files.cert_file)?;
-        let key = PrivateKeyDer::from_pem_file(&files.key_file)
-            .map_err(|error| file_error("the private key", &files.key_file, &error))?;
+        let chain = read_pem("the certificate", &files.cert_file, pem::certificates)?;
+        let key = read_pem("the private key", &files.key_file, pem::private_key)?;
+        let certified = pem::certified_key(&chain, &key).map_err(|reason| TlsError::Pair {
+            cert_path: files.cert_file.display().to_string(),
+            key_path: files.key_file.display().to_string(),
+            reason,
+        })?;
         check_own_identity(&files.cert_file, &chain, cluster_id, own)?;
-        let mut roots = RootCertStore::empty();
-        for authority in
-            read_pem::<CertificateDer<'_>>("the certificate authority", "certificate", &files.ca_file)?
-        {
-            roots.add(authority).map_err(unusable)?;
-        }
-        let lists = |path| read_pem("the revocation list", "revocation list", path);
-        let revoked = files.crl_file.as_deref().map_or_else(|| Ok(Vec::new()), lists)?;
-        let parts = Parts { roots: Arc::new(roots), revoked, chain, key, clock };
-        let callers = parts.callers()?;
-        let (server, client) = (Arc::new(parts.server(callers.clone())?), Arc::new(parts.client()?));
-        let (open, parts) = (Arc::new(parts.open_server()?), Arc::new(parts));
-        let current = Arc::new(watch::Sender::new(Loaded { server, client, open, callers, parts }));
+        let trust = Arc::new(load_trust(files, &chain)?);
+        let parts = Arc::new(Parts { trust, chain, own: Arc::new(certified.into()), clock });
+        let loaded = Loaded {
+            server: Arc::new(parts.server()?),
+            client: Arc::new(parts.client()?),
+            open: Arc::new(parts.open_server()?),
+            parts,
+        };
+        let current = Arc::new(watch::Sender::new(loaded));
         Ok(Self { current, cluster_id: Arc::from(cluster_id) })
     }
 
@@ -142,28 +151,30 @@ impl NodeTls {
         self.current.borrow().client.clone()
     }
 
-    /// New connections use what `renewed` has loaded; those that are open stay, unless their certificates are
-    /// revoked.
+    /// New connections use what `renewed` has loaded. Open ones stay, unless their peers are no longer trusted.
     pub fn renew(&self, renewed: &Self) {
         let loaded = renewed.current.borrow().clone();
         self.current.send_replace(loaded);
     }
 
-    /// Completes once a list says that a certificate, the first one of a chain, is revoked. None: this node
-    /// reads no list.
+    /// Follows the trust in the peer of a connection that has just been established. Returns `None` if the peer is not
+    /// trusted. Otherwise the future completes once a CRL revokes its certificate, or its CA is removed.
     #[must_use]
-    pub fn revocation(&self, chain: Vec<CertificateDer<'static>>) -> Option<BoxFuture<'static, ()>> {
-        if self.current.borrow().parts.revoked.is_empty() {
-            return None;
-        }
+    pub fn follow_trust(&self, chain: Vec<CertificateDer<'static>>) -> Option<BoxFuture<'static, ()>> {
         let current = self.current.clone();
-        Some(Box::pin(async move {
-            let mut lists = current.subscribe();
-            while !lists.borrow_and_update().has_revoked(&chain) {
-                // The sender is held here.
-                let _ = lists.changed().await;
-            }
-        }))
+        let mut reloads = current.subscribe();
+        // The time stays that of the handshake: a certificate's expiry does not end a connection.
+        let time = reloads.borrow().parts.now();
+        let is_trusted = move |reloads: &mut watch::Receiver<Loaded>| {
+            let trust = reloads.borrow_and_update().parts.trust.clone();
+            trust.allows(&chain, time)
+        };
+        is_trusted(&mut reloads).then(|| -> BoxFuture<'static, ()> {
+            Box::pin(async move {
+                let _keeps_channel_open = current;
+                while reloads.changed().await.is_ok() && is_trusted(&mut reloads) {}
+            })
+        })
     }
 
     /// When the node's certificate expires, in milliseconds since the Unix epoch.
@@ -187,67 +198,41 @@ impl NodeTls {
     }
 }
 
-impl Loaded {
-    fn has_revoked(&self, chain: &[CertificateDer<'_>]) -> bool {
-        let Some((leaf, intermediates)) = chain.split_first() else { return false };
-        let now = self.parts.now();
-        let judged = self.callers.verify_client_cert(leaf, intermediates, now);
-        matches!(judged, Err(rustls::Error::InvalidCertificate(CertificateError::Revoked)))
-    }
-}
-
 pub(super) struct Parts {
-    pub(super) roots: Arc<RootCertStore>,
-    revoked: Vec<CertificateRevocationListDer<'static>>,
+    pub(super) trust: Arc<Trust>,
     pub(super) chain: Vec<CertificateDer<'static>>,
-    key: PrivateKeyDer<'static>,
+    own: Arc<SingleCertAndKey>,
     clock: Arc<dyn Clock>,
 }
 
 impl Parts {
-    /// Who may connect. A list says nothing of certificates that another authority has signed, and one that is
-    /// out of date still holds.
-    fn callers(&self) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-        let verifier = WebPkiClientVerifier::builder_with_provider(self.roots.clone(), provider())
-            .with_crls(self.revoked.iter().cloned())
-            .allow_unknown_revocation_status();
-        verifier.build().map_err(unusable)
-    }
-
-    fn server(&self, callers: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig, TlsError> {
+    fn server(&self) -> Result<ServerConfig, TlsError> {
+        let standard = WebPkiClientVerifier::builder_with_provider(self.trust.roots.clone(), provider());
+        let verifier =
+            ClientVerifier { standard: standard.build().map_err(unusable)?, trust: self.trust.clone() };
         let mut config = ServerConfig::builder_with_details(provider(), self.time())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(unusable)?
-            .with_client_cert_verifier(callers)
-            .with_single_cert(self.chain.clone(), self.key.clone_key())
-            .map_err(unusable)?;
+            .with_client_cert_verifier(Arc::new(verifier))
+            .with_cert_resolver(self.own.clone());
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(config)
     }
 
     /// Many such clients do not speak TLS 1.3 yet.
     fn open_server(&self) -> Result<ServerConfig, TlsError> {
-        ServerConfig::builder_with_details(provider(), self.time())
-            .with_safe_default_protocol_versions()
-            .map_err(unusable)?
-            .with_no_client_auth()
-            .with_single_cert(self.chain.clone(), self.key.clone_key())
-            .map_err(unusable)
+        let builder = ServerConfig::builder_with_details(provider(), self.time());
+        let builder = builder.with_safe_default_protocol_versions().map_err(unusable)?;
+        Ok(builder.with_no_client_auth().with_cert_resolver(self.own.clone()))
     }
 
+    /// The dialer checks the CRLs with [`NodeTls::follow_trust`] before it sends anything.
     fn client(&self) -> Result<ClientConfig, TlsError> {
-        let provider = provider();
-        let verifier = WebPkiServerVerifier::builder_with_provider(self.roots.clone(), provider.clone())
-            .with_crls(self.revoked.iter().cloned())
-            .allow_unknown_revocation_status()
-            .build()
-            .map_err(unusable)?;
-        let mut config = ClientConfig::builder_with_details(provider, self.time())
+        let mut config = ClientConfig::builder_with_details(provider(), self.time())
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(unusable)?
-            .with_webpki_verifier(verifier)
-            .with_client_auth_cert(self.chain.clone(), self.key.clone_key())
-            .map_err(unusable)?;
+            .with_root_certificates(self.trust.roots.clone())
+            .with_client_cert_resolver(self.own.clone());
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(config)
     }
@@ -293,18 +278,39 @@ fn check_own_identity(
     if actual == *own { Ok(()) } else { Err(TlsError::OtherNode { path, actual, expected: own.clone() }) }
 }
 
-/// All items of one kind in a PEM file, which must have some.
-fn read_pem<Item: PemObject>(what: &'static str, kind: &str, path: &Path) -> Result<Vec<Item>, TlsError> {
-    let read = Item::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let items = read.map_err(|error| file_error(what, path, &error))?;
-    if items.is_empty() {
-        return Err(file_error(what, path, &format!("no PEM {kind} in it")));
+fn load_trust(files: &TlsFiles, own_chain: &[CertificateDer<'static>]) -> Result<Trust, TlsError> {
+    const AUTHORITY: &str = "the certificate authority";
+    const LISTS: &str = "the revocation list";
+
+    let mut authorities = read_pem(AUTHORITY, &files.ca_file, pem::certificates)?;
+    let mut roots = RootCertStore::empty();
+    for authority in &authorities {
+        roots.add(authority.clone()).map_err(|error| file_error(AUTHORITY, &files.ca_file, &error))?;
     }
-    Ok(items)
+    let Some(crl_file) = &files.crl_file else { return Trust::new(roots, &[]).map_err(unusable) };
+    let lists = read_pem(LISTS, crl_file, pem::revocation_lists)?;
+    authorities.extend_from_slice(own_chain);
+    // This is no error: the list may be that of an intermediate CA that only peers present, or of a retired CA.
+    for (number, _) in (1..).zip(&lists).filter(|(_, list)| !is_signed_by_any(list, &authorities)) {
+        tracing::warn!(
+            file = %crl_file.display(), number,
+            "no CA in tls.ca_file or tls.cert_file has signed this CRL, so it revokes none of their certificates"
+        );
+    }
+    Trust::new(roots, &lists).map_err(|error| file_error(LISTS, crl_file, &error))
+}
+
+fn read_pem<T>(
+    what: &'static str,
+    path: &Path,
+    parse: fn(&str) -> Result<T, PemError>,
+) -> Result<T, TlsError> {
+    let text = text::read_pem(path).map_err(|error| file_error(what, path, &error))?;
+    parse(&text).map_err(|error| file_error(what, path, &error))
 }
 
 fn file_error(what: &'static str, path: &Path, detail: &dyn std::fmt::Display) -> TlsError {
-    TlsError::File { what, path: path.display().to_string(), detail: detail.to_string() }
+    TlsError::File { what, path: text::display_path(path), detail: detail.to_string() }
 }
 
 fn unusable(error: impl std::fmt::Display) -> TlsError {

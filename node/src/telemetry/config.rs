@@ -1,5 +1,7 @@
 //! How a node logs and traces.
 
+use std::path::PathBuf;
+
 use serde::{Deserialize, Serialize};
 
 use crate::config_error::ConfigError;
@@ -15,6 +17,8 @@ pub struct TelemetryConfig {
     /// `http://host:port` or `https://host:port` of an OpenTelemetry collector that takes traces over gRPC.
     /// Default: empty, there is none.
     pub trace_endpoint: String,
+    /// The CA of an `https://` collector, PEM. Default: empty, the system's root certificates.
+    pub trace_ca_file: PathBuf,
     /// The share of calls that begin a trace if their callers have not begun one, 0 to 1. Default 0.01.
     pub trace_ratio: f64,
 }
@@ -37,6 +41,7 @@ impl Default for TelemetryConfig {
             // Raft calls each failed heartbeat an error. What ends it the node tells, and lost peers too.
             log_filter: "info,openraft=off".to_owned(),
             trace_endpoint: String::new(),
+            trace_ca_file: PathBuf::new(),
             trace_ratio: 0.01,
         }
     }

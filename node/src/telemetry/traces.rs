@@ -3,15 +3,20 @@
 //! Spans have a target of their own, so that logs do without them, and without a collector none is made.
 
 use std::collections::HashMap;
+use std::fmt::Display;
+use std::path::Path;
 use std::sync::Arc;
 
 use opentelemetry::Context;
 use opentelemetry::propagation::TextMapPropagator;
 use opentelemetry::trace::{TraceContextExt, TracerProvider};
-use opentelemetry_otlp::{SpanExporter, WithExportConfig};
+use opentelemetry_otlp::{SpanExporter, WithExportConfig, WithTonicConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use opentelemetry_sdk::trace::{SdkTracer, SdkTracerProvider};
+use rustls::RootCertStore;
+use sojourn_files::{pem, text};
+use tonic::transport::ClientTlsConfig;
 use tracing::field::Empty;
 use tracing::{Span, info_span};
 use tracing_opentelemetry::OpenTelemetrySpanExt;
@@ -124,10 +129,14 @@ fn join(span: &Span, parent: &str) {
     let _ = span.set_parent(context);
 }
 
-/// The way of spans to the collector. Must be called on the runtime that is to send them.
+/// Builds the OTLP exporter. Must be called on the runtime that is to send the spans.
 pub(super) fn exporter(config: &TelemetryConfig, node: &str) -> Result<SdkTracerProvider, String> {
-    let exporter = SpanExporter::builder().with_tonic().with_endpoint(&config.trace_endpoint).build();
+    let mut exporter = SpanExporter::builder().with_tonic().with_endpoint(&config.trace_endpoint);
+    if config.trace_endpoint.to_ascii_lowercase().starts_with("https://") {
+        exporter = exporter.with_tls_config(collector_tls(&config.trace_ca_file)?);
+    }
     let exporter = exporter
+        .build()
         .map_err(|error| format!("telemetry.trace_endpoint is {:?}: {error}", config.trace_endpoint))?;
     let resource = Resource::builder()
         .with_service_name("sojournd")
@@ -135,6 +144,21 @@ pub(super) fn exporter(config: &TelemetryConfig, node: &str) -> Result<SdkTracer
         .with_attribute(opentelemetry::KeyValue::new("service.version", env!("CARGO_PKG_VERSION")))
         .build();
     Ok(SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource).build())
+}
+
+/// The exporter trusts no CA by default.
+fn collector_tls(ca_file: &Path) -> Result<ClientTlsConfig, String> {
+    if ca_file.as_os_str().is_empty() {
+        return Ok(ClientTlsConfig::new().with_native_roots());
+    }
+    let unusable =
+        |error: &dyn Display| format!("{} (telemetry.trace_ca_file): {error}", text::display_path(ca_file));
+    let text = text::read_pem(ca_file).map_err(|error| unusable(&error))?;
+    let mut roots = RootCertStore::empty();
+    for certificate in pem::certificates(&text).map_err(|error| unusable(&error))? {
+        roots.add(certificate).map_err(|error| unusable(&error))?;
+    }
+    Ok(ClientTlsConfig::new().trust_anchors(roots.roots))
 }
 
 pub(super) fn tracer(provider: &SdkTracerProvider) -> SdkTracer {

@@ -13,6 +13,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint, Uri};
 
+use super::closable::Closable;
 use super::limits::TransportLimits;
 use super::names::Names;
 use crate::env::{Connection, Environment};
@@ -137,18 +138,22 @@ impl Dialer {
         &self,
         address: &str,
         expect: &PeerExpectation,
-    ) -> io::Result<TlsStream<Box<dyn Connection>>> {
+    ) -> io::Result<Closable<TlsStream<Box<dyn Connection>>>> {
         let host = server_name(address)?;
         let (connection, place) = self.names.connect(&self.env, address).await?;
         let connector = TlsConnector::from(self.tls.client());
         let shaken = connector.connect(host, connection).await;
         let stream = shaken.inspect_err(|error| self.refuse(address, &format!("TLS handshake: {error}")))?;
-        let leaf = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        match check(leaf.map(AsRef::as_ref), &self.tls.cluster_id, expect) {
-            Ok(()) => {
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let distrusted =
+            check(chain.first().map(AsRef::as_ref), &self.tls.cluster_id, expect).and_then(|()| {
+                self.tls.follow_trust(chain.to_vec()).ok_or_else(|| "its certificate is revoked".to_owned())
+            });
+        match distrusted {
+            Ok(distrusted) => {
                 self.names.reach(address, place);
                 self.refusals.lock().remove(address);
-                Ok(stream)
+                Ok(Closable::new(stream, distrusted, ()))
             }
             Err(reason) => {
                 self.refuse(address, &reason);

@@ -1,20 +1,18 @@
 //! Accepts connections: TLS handshakes side by side, bounded, timed.
 
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::FutureExt;
-use futures::future::{BoxFuture, select};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use futures::future::select_all;
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
 use super::admission::Admission;
+use super::closable::Closable;
 use super::limits::TransportLimits;
 use super::room::{Place, Room};
 use crate::env::{Connection, Endpoints, Environment, Listener};
@@ -30,21 +28,13 @@ pub struct PeerConnection {
     pub identity: Result<PeerIdentity, Arc<IdentityError>>,
 }
 
-/// One accepted connection.
-pub(super) struct Accepted {
-    stream: TlsStream<Box<dyn Connection>>,
-    peer: PeerConnection,
-    /// Completes when the node at the other end is removed from the cluster, or the certificate shown there is
-    /// revoked; none if neither can happen.
-    shut_out: Option<BoxFuture<'static, ()>>,
-    _place: Place,
-}
-
+/// One accepted connection. It is closed when its peer loses the right to it.
+pub(super) type Accepted = Closable<TlsStream<Box<dyn Connection>>, (PeerConnection, Place)>;
 impl Connected for Accepted {
     type ConnectInfo = PeerConnection;
 
     fn connect_info(&self) -> PeerConnection {
-        self.peer.clone()
+        self.attachment.0.clone()
     }
 }
 
@@ -125,58 +115,13 @@ async fn handshake(
     }
     let most = identity.as_ref().ok().and_then(|peer| admission.connections_max(peer));
     let place = room.of_caller(&identity, most)?;
-    let node = identity.as_ref().ok().filter(|peer| matches!(peer, PeerIdentity::Node { .. }));
-    let shut_out = match (node.map(|node| admission.removed(node)), tls.revocation(chain)) {
-        (Some(removed), Some(revoked)) => Some(select(removed, revoked).map(drop).boxed()),
-        (removed, revoked) => removed.or(revoked),
-    };
-    Some(Accepted { stream, peer: PeerConnection { identity }, shut_out, _place: place })
+    let mut reasons_to_close = vec![tls.follow_trust(chain)?];
+    reasons_to_close.extend(identity.as_ref().ok().map(|peer| admission.removed(peer)));
+    let close = select_all(reasons_to_close).map(drop).boxed();
+    Some(Closable::new(stream, close, (PeerConnection { identity }, place)))
 }
 
 fn has_hung_up(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected, UnexpectedEof};
     matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe | NotConnected)
-}
-
-impl AsyncRead for Accepted {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        // Ends every call and stream on the connection, whether or not they name their caller.
-        if let Some(shut_out) = &mut self.shut_out
-            && shut_out.as_mut().poll(cx).is_ready()
-        {
-            self.shut_out = None;
-            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
-        }
-        Pin::new(&mut self.stream).poll_read(cx, buffer)
-    }
-}
-
-impl AsyncWrite for Accepted {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(cx, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
 }

@@ -5,6 +5,7 @@
 
 mod admission;
 mod channels;
+mod closable;
 mod guard;
 mod incoming;
 mod limits;

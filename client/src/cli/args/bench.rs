@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use sojourn_files::quantity::parse_duration;
 
 use super::levels::DurabilityLevel;
-use super::quantity::parse_duration;
 
 /// Arguments of `bench`.
 #[derive(Args, Clone, Debug)]

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use sojourn_files::quantity::{parse_bandwidth, parse_duration};
 
 use super::node_change::{DrainArgs, RemoveArgs, ReplaceArgs, ReweightArgs};
-use super::quantity::{parse_bandwidth, parse_duration};
 
 /// How many nodes, where, and how far apart.
 #[derive(Args, Clone, Debug)]

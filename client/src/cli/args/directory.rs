@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use sojourn_files::quantity::parse_duration;
 
 use super::levels::{DurabilityLevel, Level, ReadLevel, WriteArgs};
 use super::namespace::NAMESPACE_ARGUMENT;
-use super::quantity::parse_duration;
 use super::session::Reach;
 
 /// The sessions of a principal.

@@ -4,10 +4,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
+use sojourn_files::quantity::{parse_bytes, parse_duration};
 
 use super::JSON_OUTPUT;
 use super::namespace::NamespaceArgs;
-use super::quantity::{parse_bytes, parse_duration};
 
 /// Where a feed comes from.
 #[derive(Args, Debug)]

@@ -4,8 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-
-use super::quantity::parse_duration;
+use sojourn_files::quantity::parse_duration;
 
 /// What is taken over.
 #[derive(Debug, Subcommand)]

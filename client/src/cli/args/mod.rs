@@ -13,7 +13,6 @@ mod levels;
 mod namespace;
 mod node_change;
 mod prepare;
-mod quantity;
 mod session;
 mod size;
 mod soak;

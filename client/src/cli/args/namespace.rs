@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use sojourn_files::quantity::parse_duration;
 
 use super::levels::WriteArgs;
-use super::quantity::parse_duration;
 
 /// A namespace, as an argument or by its flag.
 #[derive(Args, Debug)]

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-
-use super::quantity::parse_duration;
+use sojourn_files::quantity::parse_duration;
 
 /// How a change is made.
 #[derive(Args, Clone, Debug, Default)]

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, Args, Subcommand};
+use sojourn_files::quantity::parse_duration;
 
 use super::JSON_OUTPUT;
 use super::levels::{ReadLevel, WriteArgs};
-use super::quantity::parse_duration;
 
 /// Where and how sessions are reached.
 #[derive(Args, Debug)]

@@ -1,8 +1,7 @@
 //! Arguments of `size`.
 
 use clap::Args;
-
-use super::quantity::{parse_bytes, parse_count};
+use sojourn_files::quantity::{parse_bytes, parse_count};
 
 /// A load, and machines to carry it.
 #[derive(Args, Clone, Debug)]

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-
-use super::quantity::parse_duration;
+use sojourn_files::quantity::parse_duration;
 
 /// Users at work.
 #[derive(Args, Clone, Debug)]

@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
 use rustls::crypto::ring;
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::WebPkiClientVerifier;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use sojourn_files::{pem, text};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -81,12 +81,15 @@ fn roots(file: &Path) -> Result<RootCertStore, CliError> {
 }
 
 fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, CliError> {
-    let found = CertificateDer::pem_file_iter(file).and_then(Iterator::collect);
-    found.map_err(|error| unusable(file, error))
+    pem::certificates(&read(file)?).map_err(|error| unusable(file, error))
 }
 
 fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, CliError> {
-    PrivateKeyDer::from_pem_file(file).map_err(|error| unusable(file, error))
+    pem::private_key(&read(file)?).map_err(|error| unusable(file, error))
+}
+
+fn read(file: &Path) -> Result<String, CliError> {
+    text::read_pem(file).map(|text| text.as_str().to_owned()).map_err(|error| unusable(file, error))
 }
 
 fn unusable(file: &Path, error: impl std::fmt::Display) -> CliError {

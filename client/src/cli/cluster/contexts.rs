@@ -56,7 +56,7 @@ impl Contexts {
     /// Reads the user's file; there need not be one.
     pub(crate) fn read() -> Result<Self, CliError> {
         let Some(path) = path() else { return Ok(Self::default()) };
-        match fs::read_to_string(&path) {
+        match sojourn_files::text::read(&path) {
             Ok(text) => Self::parse(&text)
                 .map_err(|problem| CliError::Failed(format!("{}: {problem}", path.display()))),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),

@@ -275,10 +275,14 @@ fn pattern(prefix: &str) -> String {
 
 fn connect(address: &str, database: i64, password_file: Option<&Path>) -> Result<Connection, CliError> {
     let unusable = |error: redis::RedisError| CliError::Usage(format!("{address}: {error}"));
+    if address.contains('@') || address.contains("://") {
+        let usage = "give a Redis server as HOST:PORT, and its password with --from-password-file or --to-password-file";
+        return Err(CliError::Usage(usage.to_owned()));
+    }
     let mut settings = RedisConnectionInfo::default().set_db(database);
     if let Some(file) = password_file {
         let text =
-            std::fs::read_to_string(file).map_err(|error| CliError::file("cannot read", file, error))?;
+            sojourn_files::text::read(file).map_err(|error| CliError::file("cannot read", file, error))?;
         settings = settings.set_password(password_in(&text));
     }
     let info = format!("redis://{address}").into_connection_info().map_err(unusable)?;

@@ -25,7 +25,7 @@ impl ExportKey {
 
     /// Reads a key file.
     pub(crate) fn read(path: &Path) -> Result<Self, FileError> {
-        let text = std::fs::read_to_string(path)?;
+        let text = sojourn_files::text::read(path)?;
         let digits = text.trim().as_bytes();
         let mut bytes = [0; 32];
         if digits.len() != 2 * bytes.len() {

@@ -102,6 +102,9 @@ impl Output {
         } else {
             format!("error: {error}")
         };
+        // A partial result names no address, and its session ID must stay intact.
+        let text =
+            if matches!(error, CliError::Partial(_)) { text } else { sojourn_net::hide_credentials(&text) };
         // The end of a node's log may follow: the lines are the command's own.
         text.lines().for_each(|line| print(&mut io::stderr().lock(), &plain(line)));
     }

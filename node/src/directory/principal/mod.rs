@@ -152,7 +152,10 @@ impl Principal {
         const LEAD_MS_MAX: u64 = 50;
 
         let times = self.sessions.values().map(|entry| entry.login_ms);
-        times.filter(|at_ms| (now_ms..now_ms + LEAD_MS_MAX).contains(at_ms)).max().map_or(now_ms, |at_ms| at_ms + 1)
+        times
+            .filter(|at_ms| (now_ms..now_ms + LEAD_MS_MAX).contains(at_ms))
+            .max()
+            .map_or(now_ms, |at_ms| at_ms + 1)
     }
 
     /// Whether a session is among [`Self::newest_first`].

@@ -1,9 +1,9 @@
-//! Durations and bandwidths as people write them.
+//! Durations, sizes, bandwidths and counts with units, for flags and configuration files. Errors list the units.
 
 use std::time::Duration;
 
 /// "40ms", "1.5s", "30m", "12h", "7d".
-pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = split(text);
     let unit_s = match unit {
         "us" => 1e-6,
@@ -19,7 +19,7 @@ pub(crate) fn parse_duration(text: &str) -> Result<Duration, String> {
 }
 
 /// "100mbit", "1gbit", "500kbit", in bits a second; the result is bytes a second.
-pub(crate) fn parse_bandwidth(text: &str) -> Result<u64, String> {
+pub fn parse_bandwidth(text: &str) -> Result<u64, String> {
     let (number, unit) = split(text);
     let unit_bits = match unit {
         "bit" => 1e0,
@@ -37,7 +37,7 @@ pub(crate) fn parse_bandwidth(text: &str) -> Result<u64, String> {
 }
 
 /// "1048576", "64MiB", "1GB", in bytes.
-pub(crate) fn parse_bytes(text: &str) -> Result<u64, String> {
+pub fn parse_bytes(text: &str) -> Result<u64, String> {
     let (number, unit) = split(text);
     let unit_bytes: u64 = match unit {
         "" | "B" => 1,
@@ -58,7 +58,7 @@ pub(crate) fn parse_bytes(text: &str) -> Result<u64, String> {
 }
 
 /// "2000", "20k", "1.5M".
-pub(crate) fn parse_count(text: &str) -> Result<u64, String> {
+pub fn parse_count(text: &str) -> Result<u64, String> {
     let (number, unit) = split(text);
     let times = match unit {
         "" => 1.0,
@@ -77,7 +77,8 @@ pub(crate) fn parse_count(text: &str) -> Result<u64, String> {
 
 fn split(text: &str) -> (&str, &str) {
     let end = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
-    text.split_at(end)
+    let (number, unit) = text.split_at(end);
+    (number.trim(), unit.trim())
 }
 
 #[cfg(test)]

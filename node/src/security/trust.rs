@@ -1,0 +1,160 @@
+//! Decides which certificates the CA file and the CRLs allow.
+//!
+//! rustls consults only the first CRL with the issuer's name, and fails the handshake if another key has signed it.
+//! That ignores an appended list, and breaks the rotation to a CA with the same subject. Here every list is consulted.
+
+use std::sync::Arc;
+
+use rustls::client::danger::HandshakeSignatureValid;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, UnixTime};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
+use webpki::{
+    CertRevocationList, EndEntityCert, ExtendedKeyUsageValidator, KeyPurposeIdIter, OwnedCertRevocationList,
+    RevocationOptions, RevocationOptionsBuilder, UnknownStatusPolicy,
+};
+use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
+
+use super::tls::provider;
+
+/// The CAs of the cluster and their CRLs.
+#[derive(Debug)]
+pub(super) struct Trust {
+    pub(super) roots: Arc<RootCertStore>,
+    lists: Vec<CertRevocationList<'static>>,
+}
+
+impl Trust {
+    /// The error names the list that is unusable.
+    pub(super) fn new(
+        roots: RootCertStore,
+        lists: &[CertificateRevocationListDer<'_>],
+    ) -> Result<Self, String> {
+        let parse = |(number, list): (usize, &CertificateRevocationListDer<'_>)| {
+            OwnedCertRevocationList::from_der(list).map(Into::into).map_err(|error| {
+                format!(
+                    "CRL {number} is unsupported ({error}); it must be a complete v2 CRL with a CRL number"
+                )
+            })
+        };
+        Ok(Self { roots: Arc::new(roots), lists: (1..).zip(lists).map(parse).collect::<Result<_, _>>()? })
+    }
+
+    /// Whether a chain leads to a CA and is not revoked, whatever its purpose.
+    pub(super) fn allows(&self, chain: &[CertificateDer<'_>], time: UnixTime) -> bool {
+        chain.split_first().is_some_and(|(leaf, intermediates)| {
+            self.verify(leaf, intermediates, time, None).is_ok()
+                && !self.has_revoked(leaf, intermediates, time)
+        })
+    }
+
+    /// A list applies only to the certificates of the key that has signed it. It still applies when it is out of date.
+    fn has_revoked(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        time: UnixTime,
+    ) -> bool {
+        let chain: Vec<_> = intermediates.iter().chain([leaf]).flat_map(EndEntityCert::try_from).collect();
+        // Only a list that names one of the serial numbers is worth verifying signatures for.
+        let names_any = |list: &&CertRevocationList<'_>| {
+            chain.iter().any(|certificate| !matches!(list.find_serial(certificate.serial()), Ok(None)))
+        };
+        self.lists.iter().filter(names_any).any(|list| {
+            let lists = [list];
+            let options = RevocationOptionsBuilder::new(&lists).ok();
+            let options =
+                options.map(|options| options.with_status_policy(UnknownStatusPolicy::Allow).build());
+            let verified = self.verify(leaf, intermediates, time, options);
+            matches!(verified, Err(webpki::Error::CertRevoked | webpki::Error::IssuerNotCrlSigner))
+        })
+    }
+
+    fn verify(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        time: UnixTime,
+        revocation: Option<RevocationOptions<'_>>,
+    ) -> Result<(), webpki::Error> {
+        let algorithms = provider().signature_verification_algorithms.all;
+        let leaf = EndEntityCert::try_from(leaf)?;
+        leaf.verify_for_usage(
+            algorithms,
+            &self.roots.roots,
+            intermediates,
+            time,
+            AnyPurpose,
+            revocation,
+            None,
+        )
+        .map(drop)
+    }
+}
+
+/// Whether one of these CAs has signed a list.
+pub(super) fn is_signed_by_any(
+    list: &CertificateRevocationListDer<'_>,
+    authorities: &[CertificateDer<'_>],
+) -> bool {
+    let Ok((_, list)) = CertificateRevocationList::from_der(list) else { return false };
+    let mut authorities = authorities.iter().flat_map(|authority| X509Certificate::from_der(authority));
+    authorities.any(|(_, authority)| list.verify_signature(authority.public_key()).is_ok())
+}
+
+/// The handshake checks the purpose.
+struct AnyPurpose;
+
+impl ExtendedKeyUsageValidator for AnyPurpose {
+    fn validate(&self, _: KeyPurposeIdIter<'_, '_>) -> Result<(), webpki::Error> {
+        Ok(())
+    }
+}
+
+/// Adds the CRLs to a verifier, so that a revoked client gets the TLS alert that says so.
+#[derive(Debug)]
+pub(super) struct ClientVerifier {
+    pub(super) standard: Arc<dyn ClientCertVerifier>,
+    pub(super) trust: Arc<Trust>,
+}
+
+impl ClientCertVerifier for ClientVerifier {
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, rustls::Error> {
+        let verified = self.standard.verify_client_cert(leaf, intermediates, now)?;
+        if self.trust.has_revoked(leaf, intermediates, now) {
+            return Err(CertificateError::Revoked.into());
+        }
+        Ok(verified)
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.standard.root_hint_subjects()
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.standard.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        self.standard.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.standard.supported_verify_schemes()
+    }
+}

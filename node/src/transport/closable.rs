@@ -1,0 +1,93 @@
+//! Ends a connection from outside, with every request and stream on it.
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use futures::future::BoxFuture;
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
+
+/// A stream that fails once a future completes.
+pub(super) struct Closable<S, T = ()> {
+    stream: S,
+    /// `None` once it has completed.
+    close: Option<BoxFuture<'static, ()>>,
+    /// Lives as long as the connection.
+    pub(super) attachment: T,
+}
+
+impl<S, T> Closable<S, T> {
+    pub(super) fn new(stream: S, close: BoxFuture<'static, ()>, attachment: T) -> Self {
+        Self { stream, close: Some(close), attachment }
+    }
+
+    fn check_open(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        self.close.take_if(|close| close.as_mut().poll(cx).is_ready());
+        if self.close.is_some() { Ok(()) } else { Err(io::ErrorKind::ConnectionAborted.into()) }
+    }
+
+    /// HTTP/2 always has a read pending, except while a peer that does not read blocks its writes.
+    fn unless_closed<R>(
+        &mut self,
+        cx: &mut Context<'_>,
+        written: Poll<io::Result<R>>,
+    ) -> Poll<io::Result<R>> {
+        if written.is_pending() {
+            self.check_open(cx)?;
+        }
+        written
+    }
+}
+
+impl<S: AsyncRead + Unpin, T: Unpin> AsyncRead for Closable<S, T> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.check_open(cx)?;
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
+    }
+}
+
+impl<S: AsyncBufRead + Unpin, T: Unpin> AsyncBufRead for Closable<S, T> {
+    fn poll_fill_buf(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<&[u8]>> {
+        let this = self.get_mut();
+        this.check_open(cx)?;
+        Pin::new(&mut this.stream).poll_fill_buf(cx)
+    }
+
+    fn consume(mut self: Pin<&mut Self>, bytes: usize) {
+        Pin::new(&mut self.stream).consume(bytes);
+    }
+}
+
+impl<S: AsyncWrite + Unpin, T: Unpin> AsyncWrite for Closable<S, T> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
+        self.unless_closed(cx, written)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        self.unless_closed(cx, flushed)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let closed = Pin::new(&mut self.stream).poll_shutdown(cx);
+        self.unless_closed(cx, closed)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write_vectored(cx, slices);
+        self.unless_closed(cx, written)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+}
