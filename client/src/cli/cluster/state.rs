@@ -50,8 +50,10 @@ impl ClusterState {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(CliError::file("cannot read", &path, error)),
         };
-        let state = serde_json::from_str(&text);
-        state.map(Some).map_err(|error| CliError::Failed(format!("{} is damaged: {error}", path.display())))
+        let Self { cluster_id, regions, nodes, .. } = serde_json::from_str(&text)
+            .map_err(|error| CliError::Failed(format!("{} is damaged: {error}", path.display())))?;
+        // The stored paths are for other programs. They are wrong once the directory has been moved or copied.
+        Ok(Some(Self::in_directory(dir, cluster_id, regions, nodes)))
     }
 
     /// Reads the file of a folder.
@@ -83,10 +85,15 @@ impl ClusterState {
             region: region.clone(),
             address: format!("127.0.0.1:{port}"),
         });
+        let nodes = nodes.collect();
+        Self::in_directory(dir, "dev".into(), regions, nodes)
+    }
+
+    fn in_directory(dir: &Path, cluster_id: String, regions: Vec<String>, nodes: Vec<NodeEntry>) -> Self {
         let tls = TlsDir::new(dir.join("tls"));
         Self {
-            cluster_id: "dev".into(),
-            nodes: nodes.collect(),
+            cluster_id,
+            nodes,
             regions,
             ca_file: tls.ca(),
             cert_file: tls.cert(CLIENT_NAME),
