@@ -6,6 +6,8 @@
 pub mod metadata {
     /// With the answers of a `Pipeline`: which start of the node gives them.
     pub const INCARNATION: &str = "sojourn-incarnation";
+    /// With the response to `GetLayout`: the region of the node that sends it.
+    pub const REGION: &str = "sojourn-region";
 }
 
 /// The public interface to sessions.

@@ -55,13 +55,14 @@ pub(super) async fn first_layout(
 async fn ask_seed(channel: Channel, region: Option<&str>, message_bytes_max: usize) -> Result<Seen, Error> {
     let mut client = ClusterServiceClient::new(channel).max_decoding_message_size(message_bytes_max);
     let layout = client.get_layout(GetLayoutRequest {}).await.map_err(|status| from_unary(&status))?;
-    let layout = layout.into_inner();
+    let (headers, layout, _) = layout.into_parts();
     if layout.nodes.is_empty() {
         return Err(Error::unavailable("the cluster has no node yet that takes calls"));
     }
-    if let Some(region) = region {
+    if let Some(region) = region.or_else(|| headers.get(sojourn_proto::metadata::REGION)?.to_str().ok()) {
         return Ok(Seen { layout, region: region.to_owned() });
     }
+    // Nodes of earlier releases report their region only here, which needs the role `operate`.
     let status =
         client.get_status(GetStatusRequest::default()).await.map_err(|status| from_unary(&status))?;
     let region = status.into_inner().node.map(|node| node.region);

@@ -211,7 +211,12 @@ impl ClusterService for Cluster {
     }
 
     async fn get_layout(&self, _: Request<pb::GetLayoutRequest>) -> Result<Response<pb::Layout>, Status> {
-        Ok(Response::new(layout(&self.handler.coordinator.router.membership())))
+        let router = &self.handler.coordinator.router;
+        let mut response = Response::new(layout(&router.membership()));
+        if let Ok(region) = router.region().parse() {
+            response.metadata_mut().insert(sojourn_proto::metadata::REGION, region);
+        }
+        Ok(response)
     }
 
     async fn watch_layout(

@@ -1,12 +1,12 @@
 //! Which cluster a command is about, and where its nodes are.
 
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
 use sojourn_client::cluster_types::{Member, NodeState};
 use sojourn_client::{Client, ClientConfig, TlsConfig};
+use sojourn_files::pem;
 use sojourn_node::security::PeerIdentity;
 
 use super::contexts::{Access, Contexts};
@@ -69,12 +69,19 @@ impl Place {
 
 /// Asks one of the endpoints about all nodes.
 async fn discover(access: &Access) -> Result<ClusterState, CliError> {
-    let cluster_id = cluster_of(&access.cert)?;
     let tls = TlsConfig::from_files(&access.ca, &access.cert, &access.key)
         .map_err(|error| CliError::Usage(error.to_string()))?;
+    let cluster_id = check_files(access, &tls)?;
     let timeout_ms = u32::try_from(TIMEOUT.as_millis()).unwrap_or(u32::MAX);
     let config = ClientConfig::new(&access.endpoints, &cluster_id, tls).request_timeout_ms(timeout_ms);
-    let members = Client::connect(config).await?.members().await?.members;
+    let client = Client::connect(config).await?;
+    // Every client may read the layout. Only operators also see the members that are not in it, such as joining ones.
+    let members = match client.members().await {
+        Err(error) if error.details().is_some_and(|details| details.reason == "NOT_GRANTED") => {
+            client.layout().await?.nodes
+        }
+        listed => listed?.members,
+    };
     let living = members.into_iter().filter(|member| member.state() != NodeState::Removed);
     let mut nodes: Vec<NodeEntry> = living.map(entry).collect();
     nodes.sort_by(|one, other| (&one.region, &one.name).cmp(&(&other.region, &other.name)));
@@ -95,12 +102,19 @@ fn entry(member: Member) -> NodeEntry {
     NodeEntry { name: member.name, region: member.region, address: member.address }
 }
 
-/// The cluster that a client's certificate names.
-fn cluster_of(cert: &Path) -> Result<String, CliError> {
-    let problem = |problem: &dyn std::fmt::Display| CliError::Usage(format!("{}: {problem}", cert.display()));
-    let der = CertificateDer::from_pem_file(cert).map_err(|error| problem(&error))?;
-    match PeerIdentity::read(&der).map_err(|error| problem(&error))? {
+/// Returns the cluster that the client's certificate names. Unlike the library's errors, these name the file.
+fn check_files(access: &Access, tls: &TlsConfig) -> Result<String, CliError> {
+    let problem =
+        |file: &Path, problem: &dyn Display| CliError::Usage(format!("{}: {problem}", file.display()));
+    pem::certificates(&tls.ca_pem).map_err(|error| problem(&access.ca, &error))?;
+    let chain = pem::certificates(&tls.cert_pem).map_err(|error| problem(&access.cert, &error))?;
+    let key = pem::private_key(&tls.key_pem).map_err(|error| problem(&access.key, &error))?;
+    pem::certified_key(&chain, &key)
+        .map_err(|error| problem(&access.cert, &format_args!("{error} (key: {})", access.key.display())))?;
+    match PeerIdentity::read(&chain[0]).map_err(|error| problem(&access.cert, &error))? {
         (cluster_id, PeerIdentity::Client { .. }) => Ok(cluster_id),
-        (_, PeerIdentity::Node { .. }) => Err(problem(&"this is the certificate of a node, not of a client")),
+        (_, PeerIdentity::Node { .. }) => {
+            Err(problem(&access.cert, &"this is the certificate of a node, not of a client"))
+        }
     }
 }
