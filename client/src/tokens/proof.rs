@@ -4,10 +4,11 @@ use std::collections::HashMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::jwk::{AlgorithmParameters, Jwk};
-use jsonwebtoken::{Algorithm, DecodingKey, Validation};
+use jsonwebtoken::jwk::{AlgorithmParameters, CommonParameters, Jwk};
+use jsonwebtoken::{Algorithm, DecodingKey};
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use super::sha256;
 
@@ -16,8 +17,15 @@ const OFF_S_MAX: u64 = 60;
 /// Proofs that are kept in mind, so that none is good twice: 8 700 requests a second.
 const SEEN_MAX: usize = 1 << 20;
 /// With a shared secret in place of a key pair, whoever checks a proof could make one.
-const ALGORITHMS: [Algorithm; 5] =
-    [Algorithm::ES256, Algorithm::ES384, Algorithm::EdDSA, Algorithm::RS256, Algorithm::PS256];
+const ALGORITHMS: [(&str, Algorithm); 6] = [
+    ("ES256", Algorithm::ES256),
+    ("ES384", Algorithm::ES384),
+    ("EdDSA", Algorithm::EdDSA),
+    // The name in RFC 9864. `jsonwebtoken` does not know it, which is why the header is parsed here.
+    ("Ed25519", Algorithm::EdDSA),
+    ("RS256", Algorithm::RS256),
+    ("PS256", Algorithm::PS256),
+];
 
 /// The proof that came with a request, and the request as it was received.
 #[derive(Clone, Copy)]
@@ -34,6 +42,13 @@ impl std::fmt::Debug for KeyProof<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("KeyProof").field("method", &self.method).finish_non_exhaustive()
     }
+}
+
+#[derive(Deserialize)]
+struct Header {
+    typ: String,
+    alg: String,
+    jwk: serde_json::Value,
 }
 
 #[derive(Deserialize)]
@@ -58,17 +73,28 @@ pub(super) struct Proven {
 impl KeyProof<'_> {
     /// None if the proof is not good for this request, at this time, with this access token.
     pub(super) fn check(&self, access_token: Option<&str>, now_s: u64) -> Option<Proven> {
-        let header = jsonwebtoken::decode_header(self.header).ok()?;
-        let jwk = header.jwk.filter(|_| header.typ.as_deref() == Some("dpop+jwt"))?;
-        if !ALGORITHMS.contains(&header.alg) || has_private_key(self.header)? {
+        let (signed, signature) = self.header.rsplit_once('.')?;
+        let (header, claims) = signed.split_once('.')?;
+        let header: Header = decode_part(header)?;
+        let (_, algorithm) = ALGORITHMS.into_iter().find(|(name, _)| *name == header.alg)?;
+        // A sender that shows its private key has none.
+        if header.typ != "dpop+jwt" || header.jwk.get("d").is_some() {
             return None;
         }
-        let mut rules = Validation::new(header.alg);
-        rules.required_spec_claims.clear();
-        rules.validate_exp = false;
-        rules.validate_aud = false;
-        let key = DecodingKey::from_jwk(&jwk).ok()?;
-        let claims = jsonwebtoken::decode::<Claims>(self.header, &key, &rules).ok()?.claims;
+        // Only the key's own members are read. Its optional `alg` may be one that the library does not know.
+        let jwk =
+            Jwk { common: CommonParameters::default(), algorithm: serde_json::from_value(header.jwk).ok()? };
+        let fits_key = match jwk.algorithm {
+            AlgorithmParameters::EllipticCurve(_) => matches!(algorithm, Algorithm::ES256 | Algorithm::ES384),
+            AlgorithmParameters::OctetKeyPair(_) => algorithm == Algorithm::EdDSA,
+            AlgorithmParameters::RSA(_) => matches!(algorithm, Algorithm::RS256 | Algorithm::PS256),
+            AlgorithmParameters::OctetKey(_) => false,
+        };
+        let key = DecodingKey::from_jwk(&jwk).ok().filter(|_| fits_key)?;
+        if !jsonwebtoken::crypto::verify(signature, signed.as_bytes(), &key, algorithm).ok()? {
+            return None;
+        }
+        let claims: Claims = decode_part(claims)?;
         let is_of_token = access_token.is_none_or(|token| claims.ath == sha256(token.as_bytes()));
         let is_good = is_of_token
             && !claims.jti.is_empty()
@@ -113,11 +139,8 @@ fn place(url: &str) -> Option<http::Uri> {
     http::Uri::from_parts(parts).ok()
 }
 
-/// A sender that shows its private key has none.
-fn has_private_key(token: &str) -> Option<bool> {
-    let header = URL_SAFE_NO_PAD.decode(token.split('.').next()?).ok()?;
-    let header: serde_json::Value = serde_json::from_slice(&header).ok()?;
-    Some(header.get("jwk")?.get("d").is_some())
+fn decode_part<T: DeserializeOwned>(part: &str) -> Option<T> {
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }
 
 /// The hash of what makes the key, in the order of the names.
@@ -200,6 +223,22 @@ mod tests {
         assert!(seen.is_first(&second, NOW_S));
         seen.prune_at = 0;
         assert!(seen.is_first(&second, NOW_S + 2 * OFF_S_MAX), "it is over, and no longer kept in mind");
+    }
+
+    /// openid-client 6.9 created this proof, and reported this thumbprint.
+    #[test]
+    fn a_proof_with_the_algorithm_ed25519_is_accepted() {
+        const PROOF: &str = "\
+            eyJhbGciOiJFZDI1NTE5IiwidHlwIjoiZHBvcCtqd3QiLCJqd2siOnsia3R5IjoiT0tQIiwieCI6IktVU2RGdVFleFZOeUM3\
+            MHQ2NXZldlpUYjdyTlZsMVVERVFzaFpQbWh3UlEiLCJjcnYiOiJFZDI1NTE5In19.eyJpYXQiOjE3OTgyODM4NzMsImp0aSI\
+            6IlBpVjFyeU1zdlp3ajFTVnNuZnBsbDVWRlhsMlJhY0lmYWJaMzJpaUduY1kiLCJodG0iOiJQT1NUIiwiaHR1IjoiaHR0cHM\
+            6Ly9vcmRlcnMuZXhhbXBsZS92MS9vcmRlcnMiLCJhdGgiOiJQRWFlbld4WWRkTjZRX05UMVBpT1lmejRFc1p1N2pSWFJscEF\
+            zTnBCVS1BIn0.VGbkdfEVx8zd9P8XSiQDnDhecC0-MC1iEPd2dD062pZbSDyLMDW9GsHGymTYo1zZ3L0MOGxMUG1i1DQx94Y\
+            wDA";
+        let check =
+            |header| KeyProof { header, method: "POST", url: URL }.check(Some("token"), 1_798_283_873);
+        assert_eq!(check(PROOF).unwrap().thumbprint, "wf5J4UijIzy9VwEL2GvAv_IoJFbewNUoYDCQ20RbQZI");
+        assert!(check(&PROOF.replace(".VGbk", ".VGbl")).is_none());
     }
 
     /// The key and its thumbprint are those of RFC 9449, sections 4.2 and 6.1.
