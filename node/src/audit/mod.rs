@@ -1,4 +1,4 @@
-//! The audit log: who did what to which session, one line each, in an order that cannot be changed unseen.
+//! The tamper-evident audit log: who did what to which session, one line each.
 
 mod chain;
 mod file;
@@ -20,6 +20,8 @@ use self::file::LogFile;
 use crate::env::{Clock, Environment};
 use crate::status::{Failure, Reason};
 
+/// The highest value of `audit.files_max`.
+pub(crate) const FILES_MAX: u32 = 10_000;
 /// Lines that wait for the disk. Beyond that they are lost, and counted.
 const WAITING_MAX: usize = 1 << 16;
 /// Lines that are written in one go.
@@ -75,6 +77,7 @@ pub struct Audit {
 struct State {
     has_failed: AtomicBool,
     lost: AtomicU64,
+    omitted_denials: AtomicU64,
 }
 
 impl Audit {
@@ -88,11 +91,11 @@ impl Audit {
         node: &str,
         env: &Environment,
     ) -> Result<Arc<Self>, String> {
-        let (file, chain) = LogFile::open(config, Chain::new(key, node))?;
+        let file = LogFile::open(config, Chain::new(key, node))?;
         let (lines, waiting) = mpsc::channel(WAITING_MAX);
-        let state = Arc::new(State::default());
+        let state = Arc::new(State { lost: u64::from(file.has_lost_line).into(), ..State::default() });
         let (told, clock) = (state.clone(), env.clock.clone());
-        env.spawn.blocking(Box::new(move || write(waiting, file, chain, &told, &*clock)));
+        env.spawn.blocking(Box::new(move || write(waiting, file, &told, &*clock)));
         Ok(Arc::new(Self { lines, state, on_failure: config.on_failure, clock: env.clock.clone() }))
     }
 
@@ -108,9 +111,15 @@ impl Audit {
         Ok(())
     }
 
+    /// Counts a denied request that gets no line of its own. The next line reports it.
+    pub fn omit_denial(&self) {
+        self.state.omitted_denials.fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Writes a line soon.
     pub fn record(&self, entry: Entry) {
-        let entry = Entry { at_ms: self.clock.wall_ms(), ..entry };
+        let omitted_denials = self.state.omitted_denials.swap(0, Ordering::Relaxed);
+        let entry = Entry { at_ms: self.clock.wall_ms(), omitted_denials, ..entry };
         if self.lines.try_send(entry).is_err() {
             self.state.lost.fetch_add(1, Ordering::Relaxed);
             self.state.has_failed.store(true, Ordering::Relaxed);
@@ -118,14 +127,16 @@ impl Audit {
     }
 }
 
+impl Drop for Audit {
+    fn drop(&mut self) {
+        if self.state.omitted_denials.load(Ordering::Relaxed) > 0 {
+            self.record(Entry::default());
+        }
+    }
+}
+
 /// Writes lines until nobody can make any.
-fn write(
-    mut waiting: mpsc::Receiver<Entry>,
-    mut file: LogFile,
-    mut chain: Chain,
-    state: &State,
-    clock: &dyn Clock,
-) {
+fn write(mut waiting: mpsc::Receiver<Entry>, mut file: LogFile, state: &State, clock: &dyn Clock) {
     let mut entries = Vec::new();
     while let Some(first) = waiting.blocking_recv() {
         entries.push(first);
@@ -138,9 +149,7 @@ fn write(
         if lost > 0 {
             entries.push(Entry { at_ms: clock.wall_ms(), lost, ..Entry::default() });
         }
-        let mut text = String::new();
-        entries.drain(..).for_each(|entry| text.push_str(&chain.line(&entry)));
-        while let Err(error) = file.append(text.as_bytes()) {
+        while let Err(error) = file.append(&entries) {
             if !state.has_failed.swap(true, Ordering::Relaxed) {
                 tracing::error!(%error, "the audit log cannot be written");
             }
@@ -149,6 +158,7 @@ fn write(
             }
             std::thread::sleep(PAUSE);
         }
+        entries.clear();
         if state.has_failed.swap(false, Ordering::Relaxed) {
             tracing::info!("the audit log is written again");
         }

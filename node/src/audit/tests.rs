@@ -18,11 +18,23 @@ fn config(dir: &tempfile::TempDir) -> AuditConfig {
 /// Writes lines as one process after the other does.
 fn write_all(config: &AuditConfig, processes: u64, lines: u64) {
     for _ in 0..processes {
-        let (mut file, mut chain) = LogFile::open(config, Chain::new(KEY, "eu-1")).unwrap();
+        let mut file = LogFile::open(config, Chain::new(KEY, "eu-1")).unwrap();
         for _ in 0..lines {
-            file.append(chain.line(&entry("Revoke")).as_bytes()).unwrap();
+            file.append(&[entry("Revoke")]).unwrap();
         }
     }
+}
+
+fn whole(last: u64) -> Verified {
+    Verified { first: 1, last, files: 1, torn: 0, first_is_verified: true }
+}
+
+fn joined(lines: &[impl AsRef<str>]) -> String {
+    lines.iter().map(|line| format!("{}\n", line.as_ref())).collect()
+}
+
+fn lines_of(path: &std::path::Path) -> Vec<String> {
+    std::fs::read_to_string(path).unwrap().lines().map(str::to_owned).collect()
 }
 
 #[test]
@@ -30,49 +42,108 @@ fn a_log_goes_on_over_restarts_and_files_and_keeps_the_newest() {
     let dir = tempfile::tempdir().unwrap();
     let config = config(&dir);
     write_all(&config, 3, 2);
-    assert_eq!(verify(&config.file, KEY).unwrap(), Verified { first: 1, last: 6, files: 1, torn: 0 });
+    assert_eq!(verify(&config.file, KEY).unwrap(), whole(6));
     write_all(&config, 2, 30);
     let verified = verify(&config.file, KEY).unwrap();
     assert_eq!((verified.last, verified.files), (66, 3));
-    assert!(verified.first > 1);
-    assert!(matches!(verify(&config.file, [8; 32]), Err(VerifyError::Changed { line: 2, .. })));
+    assert!(verified.first > 1 && verified.first_is_verified);
+    assert!(matches!(verify(&config.file, [8; 32]), Err(VerifyError::Changed { line: 1, .. })));
+    std::fs::remove_file(file::older(&config.file, 1)).unwrap();
+    assert!(matches!(verify(&config.file, KEY), Err(VerifyError::Changed { line: 1, .. })));
 }
 
 #[test]
-fn whatever_is_changed_is_seen() {
-    let dir = tempfile::tempdir().unwrap();
-    let config = AuditConfig { file_bytes_max: 1 << 20, ..config(&dir) };
-    write_all(&config, 1, 5);
-    let text = std::fs::read_to_string(&config.file).unwrap();
-    let lines: Vec<&str> = text.lines().collect();
-    let joined = |lines: &[&str]| lines.iter().map(|line| format!("{line}\n")).collect::<String>();
-    let changed = text.replacen("\"number\":3,\"node\":\"eu-1\"", "\"number\":3,\"node\":\"eu-2\"", 1);
-    for (text, line) in [
-        (changed, 3),
-        (joined(&[lines[0], lines[1], lines[3], lines[4]]), 3),
-        (joined(&[lines[0], lines[2], lines[1], lines[3], lines[4]]), 2),
-        (joined(&[lines[0], lines[1], lines[1], lines[2]]), 3),
-    ] {
-        std::fs::write(&config.file, text).unwrap();
-        let error = verify(&config.file, KEY).unwrap_err();
-        assert!(matches!(error, VerifyError::Changed { line: found, .. } if found == line), "{error}");
+fn editing_removing_moving_or_adding_any_line_is_detected() {
+    // The second log has lost its oldest files to rotation.
+    for (lines_written, file_bytes_max) in [(5, 1 << 20), (40, 1_000)] {
+        let dir = tempfile::tempdir().unwrap();
+        let config = AuditConfig { file_bytes_max, ..config(&dir) };
+        write_all(&config, 1, lines_written);
+        let oldest = file::older(&config.file, verify(&config.file, KEY).unwrap().files - 1);
+        let lines = lines_of(&oldest);
+        for index in 0..lines.len() {
+            let edited = lines[index].replace("shop", "other");
+            let as_format_1 = edited.replace("\"format\":2,", "");
+            let replace = |range, new: &[&str]| {
+                let mut changed = lines.clone();
+                changed.splice::<std::ops::Range<usize>, _>(range, new.iter().map(|line| (*line).to_owned()));
+                changed
+            };
+            let mut changes = vec![
+                replace(index..index + 1, &[&edited]),
+                replace(0..index + 1, &[&edited]),
+                replace(0..index + 1, &[&as_format_1]),
+            ];
+            for added in [&lines[index], &format!("{edited},"), &edited[..40], "a note", ""] {
+                changes.push(replace(index..index, &[added]));
+                changes.push(replace(index + 1..index + 1, &[added]));
+            }
+            if let Some(next) = lines.get(index + 1) {
+                changes.push(replace(index..index + 1, &[]));
+                changes.push(replace(0..index + 1, &[]));
+                changes.push(replace(index..index + 2, &[next, &lines[index]]));
+            }
+            for changed in changes {
+                std::fs::write(&oldest, joined(&changed)).unwrap();
+                assert!(
+                    matches!(verify(&config.file, KEY), Err(VerifyError::Changed { .. })),
+                    "{changed:#?}"
+                );
+            }
+        }
     }
 }
 
 #[test]
-fn a_line_that_a_crash_has_cut_is_left_behind() {
+fn a_crash_at_any_byte_of_a_line_blocks_no_later_start() {
     let dir = tempfile::tempdir().unwrap();
     let config = AuditConfig { file_bytes_max: 1 << 20, ..config(&dir) };
-    write_all(&config, 1, 3);
-    let text = std::fs::read_to_string(&config.file).unwrap();
-    std::fs::write(&config.file, &text[..text.len() - 20]).unwrap();
     write_all(&config, 1, 2);
-    assert_eq!(verify(&config.file, KEY).unwrap(), Verified { first: 1, last: 4, files: 1, torn: 1 });
-    std::fs::write(&config.file, "something else\n").unwrap();
-    assert!(
-        LogFile::open(&config, Chain::new(KEY, "eu-1"))
-            .is_err_and(|error| error.contains("move the file away"))
-    );
+    let text = std::fs::read_to_string(&config.file).unwrap();
+    for length in 0..text.len() {
+        std::fs::write(&config.file, &text[..length]).unwrap();
+        let whole_lines = text[..=length].matches('\n').count() as u64;
+        assert_eq!(verify(&config.file, KEY).unwrap().last, whole_lines);
+        write_all(&config, 2, 0);
+        write_all(&config, 1, 2);
+        assert_eq!(verify(&config.file, KEY).unwrap(), whole(whole_lines + 2), "{length}");
+    }
+}
+
+#[test]
+fn another_file_is_left_alone() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = config(&dir);
+    for text in ["something else\n", "something else"] {
+        std::fs::write(&config.file, text).unwrap();
+        let opened = LogFile::open(&config, Chain::new(KEY, "eu-1"));
+        assert!(opened.is_err_and(|error| error.contains("move the file away")));
+        assert_eq!(std::fs::read_to_string(&config.file).unwrap(), text);
+    }
+}
+
+/// 17293d7 wrote this log: three lines, a crash within the fourth, a line with a 200 KB namespace, and a torn last line
+/// that a start has ended with a line break.
+#[test]
+fn a_log_of_format_1_verifies_and_continues() {
+    let key = crate::security::ClusterKey::parse(&"5a".repeat(32)).unwrap().audit_key();
+    let text = zstd::decode_all(&include_bytes!("format-1.jsonl.zst")[..]).unwrap();
+    let lines: Vec<&str> = str::from_utf8(&text).unwrap().lines().collect();
+    let dir = tempfile::tempdir().unwrap();
+    let config = AuditConfig { file_bytes_max: 1 << 20, ..config(&dir) };
+    for rotated_away in [0, 2] {
+        std::fs::write(&config.file, joined(&lines[rotated_away..])).unwrap();
+        let first = rotated_away as u64 + 1;
+        let expected = Verified { first, torn: 2, first_is_verified: first == 1, ..whole(4) };
+        assert_eq!(verify(&config.file, key).unwrap(), expected);
+        LogFile::open(&config, Chain::new(key, "eu-1"))
+            .unwrap()
+            .append(&[entry("Create"), entry("Revoke")])
+            .unwrap();
+        assert_eq!(verify(&config.file, key).unwrap(), Verified { last: 6, ..expected });
+    }
+    std::fs::write(&config.file, joined(&lines).replacen("shop", "other", 1)).unwrap();
+    assert!(matches!(verify(&config.file, key), Err(VerifyError::Changed { line: 1, .. })));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,10 +1,11 @@
-//! Looks whether a log is as it was written.
+//! Checks that a log is as it was written.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::chain::Chain;
+use super::FILES_MAX;
+use super::chain::{Chain, SealedLine, is_torn};
 use super::file::older;
 
 /// A log that is whole.
@@ -18,6 +19,8 @@ pub struct Verified {
     pub files: u32,
     /// Ends of lines that are missing, since a process ended while it wrote.
     pub torn: u64,
+    /// False only for a rotated log of an earlier release, whose first line has nothing to be checked against.
+    pub first_is_verified: bool,
 }
 
 /// A log that is not.
@@ -48,28 +51,76 @@ pub enum VerifyError {
 /// # Errors
 /// It cannot be read, or is not as it was written.
 pub fn verify(path: &Path, key: [u8; 32]) -> Result<Verified, VerifyError> {
-    let files = (1..).take_while(|place| older(path, *place).exists()).count() as u32 + 1;
-    let mut chain = Chain::new(key, "");
-    let mut verified = Verified { first: 0, last: 0, files, torn: 0 };
-    for place in (0..files).rev() {
-        let path = older(path, place);
-        let shown = || path.display().to_string();
-        let unreadable = |error| VerifyError::Unreadable { path: shown(), error };
-        for (number, line) in (1..).zip(BufReader::new(File::open(&path).map_err(unreadable)?).split(b'\n')) {
-            let line = line.map_err(unreadable)?;
-            let line = String::from_utf8_lossy(&line);
-            let is_first = verified.first == 0;
-            // What came before the first line that is left cannot be seen: it is taken as it is.
-            let follows = chain.follow(&line) || is_first && chain.resume(&line);
-            if follows {
-                verified.first = if is_first { chain.number } else { verified.first };
-            } else if serde_json::from_str::<serde_json::Value>(&line).is_err() {
-                verified.torn += u64::from(!line.is_empty());
-            } else {
-                return Err(VerifyError::Changed { path: shown(), line: number });
+    // A gap in the numbers must not hide the files behind it.
+    let older_files = (1..FILES_MAX).rev().map(|place| older(path, place)).filter(|path| path.exists());
+    let paths: Vec<PathBuf> = older_files.chain([path.to_owned()]).collect();
+    let verified =
+        Verified { first: 0, last: 0, files: paths.len() as u32, torn: 0, first_is_verified: true };
+    let mut verifier = Verifier { chain: Chain::new(key, ""), verified, unproven: None };
+    for path in &paths {
+        verifier.read(path)?;
+    }
+    verifier.finish()
+}
+
+struct Verifier {
+    chain: Chain,
+    verified: Verified,
+    /// The error for a line that only format 1 allows, until an authentic line shows that the log has this format.
+    unproven: Option<VerifyError>,
+}
+
+impl Verifier {
+    fn read(&mut self, path: &Path) -> Result<(), VerifyError> {
+        let unreadable = |error| VerifyError::Unreadable { path: path.display().to_string(), error };
+        let mut file = BufReader::new(File::open(path).map_err(unreadable)?);
+        let mut bytes = Vec::new();
+        for line in 1.. {
+            bytes.clear();
+            if file.read_until(b'\n', &mut bytes).map_err(unreadable)? == 0 {
+                break;
             }
+            self.check(&bytes, || VerifyError::Changed { path: path.display().to_string(), line })?;
+        }
+        Ok(())
+    }
+
+    fn check(&mut self, bytes: &[u8], changed: impl Fn() -> VerifyError) -> Result<(), VerifyError> {
+        let text = bytes.strip_suffix(b"\n").unwrap_or(bytes);
+        let Some(line) = SealedLine::parse(text) else {
+            if !is_torn(text) {
+                return Err(changed());
+            }
+            self.verified.torn += u64::from(!text.is_empty());
+            // A node may be writing the very last line right now.
+            if text.len() < bytes.len() {
+                self.unproven.get_or_insert_with(changed);
+            }
+            return Ok(());
+        };
+        let is_first = self.verified.first == 0;
+        if is_first {
+            self.verified.first = line.number;
+        }
+        let is_authentic = if is_first { self.chain.begin(&line) } else { self.chain.follow(&line) };
+        if is_authentic {
+            let proves_format_1 = line.is_format_1() || line.after_format_1;
+            return self.unproven.take().filter(|_| !proves_format_1).map_or(Ok(()), Err);
+        }
+        if !(is_first && line.is_format_1() && line.number > 1) {
+            return Err(changed());
+        }
+        self.verified.first_is_verified = false;
+        self.unproven.get_or_insert_with(changed);
+        Ok(())
+    }
+
+    fn finish(self) -> Result<Verified, VerifyError> {
+        let verified = Verified { last: self.chain.number, ..self.verified };
+        let has_authentic_line = verified.first_is_verified || verified.last > verified.first;
+        match self.unproven {
+            Some(error) if !(self.chain.ends_in_format_1 && has_authentic_line) => Err(error),
+            _ => Ok(verified),
         }
     }
-    verified.last = chain.number;
-    Ok(verified)
 }

@@ -13,13 +13,22 @@ pub(crate) fn run(command: AuditCommand, output: &Output) -> Result<(), CliError
     let AuditCommand::Verify { file, cluster_key_file } = command;
     let key = ClusterKey::read(&cluster_key_file).map_err(|error| CliError::Failed(error.to_string()))?;
     let log = verify(&file, key.audit_key()).map_err(|error| CliError::Failed(error.to_string()))?;
+    let first_verified = log.first + u64::from(!log.first_is_verified);
     output.line(format!(
-        "lines {} to {} are as they were written, in {} files",
-        log.first, log.last, log.files
+        "lines {first_verified} to {} are as they were written, in {} files",
+        log.last, log.files
     ));
+    if !log.first_is_verified {
+        output.line(format!(
+            "line {} cannot be verified: an earlier release wrote it at the start of a file",
+            log.first
+        ));
+    }
     if log.torn > 0 {
         output.line(format!("{} lines have no end: the node stopped while it wrote them", log.torn));
     }
-    output.json(&json!({ "first": log.first, "last": log.last, "files": log.files, "torn": log.torn }));
+    output.json(&json!({
+        "first": log.first, "last": log.last, "files": log.files, "torn": log.torn, "first_is_verified": log.first_is_verified,
+    }));
     Ok(())
 }
