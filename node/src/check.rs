@@ -8,7 +8,7 @@ use crate::config::Config;
 use crate::env::Environment;
 use crate::membership::{MembershipError, keys_at};
 use crate::run::RunError;
-use crate::security::{ClusterKey, NodeTls, read_password};
+use crate::security::{ClusterKey, NodeTls};
 use crate::transport::TlsChannels;
 
 /// How long a seed may take to answer.
@@ -40,19 +40,14 @@ pub(crate) async fn check(config: &Config, tell: impl Fn(String)) -> Result<(), 
     if key.is_ok() {
         problems.extend(config.keys.id_keys().err().map(|error| error.to_string()));
     }
-    for (password_file, setting) in [
-        (&config.api.console_password_file, "api.console_password_file"),
-        (&config.redis.password_file, "redis.password_file"),
-    ] {
-        if !password_file.as_os_str().is_empty() {
-            problems.extend(read_password(password_file, setting).err());
+    for files in [config.console_passwords(), config.redis_passwords(), config.token_client_passwords()] {
+        for file in files.values() {
+            match file.read() {
+                Ok((_, None)) => {}
+                Ok((_, Some(warning))) => tell(format!("warning: {warning}")),
+                Err(problem) => problems.push(problem),
+            }
         }
-    }
-    for (client, password_file) in &config.api.token_clients {
-        problems.extend(read_password(password_file, &format!("api.token_clients.{client}")).err());
-    }
-    for (user, password_file) in &config.redis.users {
-        problems.extend(read_password(password_file, &format!("redis.users.{user}")).err());
     }
     let grants_file = &config.access.grants_file;
     if !grants_file.as_os_str().is_empty() {

@@ -18,7 +18,7 @@ use crate::security::ClusterKey;
 use crate::store::{SealedStore, SledStore, Store, claim_format};
 use crate::telemetry::{Logs, cores, record_bytes, record_bytes_within};
 use crate::tokens::Tokens;
-use crate::{check, disk_watch, probes, supervisor, token_endpoints};
+use crate::{check, disk_watch, http_server, open_files, probes, supervisor, token_endpoints};
 
 /// A node of a Sojourn cluster.
 #[derive(Debug, Parser)]
@@ -100,7 +100,7 @@ fn start(arguments: &Arguments) -> Result<(), RunError> {
     let is_to_begin_anew = AtomicBool::new(false);
     let outcome = runtime.block_on(async {
         let process = Process {
-            renew_certificates: Some(hang_ups()?),
+            reload_requests: hang_ups()?,
             logs: Some(logs.clone()),
             cores: cores(),
             ..Process::default()
@@ -120,21 +120,18 @@ fn start(arguments: &Arguments) -> Result<(), RunError> {
             println!("{}", recover_majority(&config, &env, store, &arguments.lost).await?);
             return Ok(());
         }
-        let (address, serving) = (config.api.health_listen.clone(), process.serving.clone());
-        let metrics = process.metrics.clone();
-        let login = config.api.metrics_need_login.then(|| process.token_endpoints.clone());
-        let more =
-            console::routes(process.console.clone()).merge(token_endpoints::routes(process.token_endpoints.clone()));
-        let secrets = config.keys.id_keys()?.token_secrets();
-        let tokens = Tokens::new(secrets, &config.node.cluster_id, config.api.token_algorithm);
-        let clock = env.clock.clone();
+        open_files::fit_connection_limits(&mut config);
+        let address = config.api.health_listen.clone();
+        let connections_max = config.api.http_connections_max;
+        let routes = operations_routes(&config, &process, &env)?;
+        let spawn = env.spawn.clone();
         tokio::select! {
             ended = run_in(&process, config, env, store, shutdown) => ended,
-            served = probes::serve(&address, serving.clone(), metrics, login, more, tokens, clock), if !address.is_empty() => {
+            served = http_server::serve(&address, connections_max, routes, &*spawn), if !address.is_empty() => {
                 let detail = served.err().map_or_else(String::new, |error| error.to_string());
                 Err(RunError::Listen { address, detail })
             }
-            () = supervisor::tell_systemd(serving.watch()) => Ok(()),
+            () = supervisor::tell_systemd(process.serving.watch()) => Ok(()),
         }
     });
     logs.finish();
@@ -142,6 +139,29 @@ fn start(arguments: &Arguments) -> Result<(), RunError> {
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
     outcome?;
     if is_to_begin_anew.into_inner() { Err(RunError::Anew(disk_watch::begin_anew())) } else { Ok(()) }
+}
+
+/// Probes, metrics, token endpoints and the console.
+fn operations_routes(
+    config: &Config,
+    process: &Process,
+    env: &Environment,
+) -> Result<axum::Router, RunError> {
+    let metrics_login = config.api.metrics_need_login.then(|| process.token_endpoints.clone());
+    let secrets = config.keys.id_keys()?.token_secrets();
+    let tokens = Tokens::new(secrets, &config.node.cluster_id, config.api.token_algorithm);
+    let listen_host = sojourn_net::split_address(&config.api.health_listen).map(|(host, _)| host);
+    let own_hosts = listen_host.into_iter().chain([config.node.advertised_host()]).map(str::to_owned);
+    let console_hosts = own_hosts.chain(config.api.console_hosts.clone()).collect();
+    Ok(probes::routes(
+        process.serving.clone(),
+        process.metrics.clone(),
+        metrics_login,
+        tokens,
+        env.clock.clone(),
+    )
+    .merge(console::routes(process.console.clone(), console_hosts))
+    .merge(token_endpoints::routes(process.token_endpoints.clone())))
 }
 
 fn runtime() -> Result<Runtime, RunError> {

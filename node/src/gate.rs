@@ -8,12 +8,16 @@ use crate::access::Access;
 use crate::membership::MembershipWatch;
 use crate::security::PeerIdentity;
 use crate::status::Failure;
-use crate::transport::Admission;
+use crate::transport::{Account, Admission, ClientBuffers};
+
+/// What a gRPC connection may buffer without charge: the usual streams of the client library.
+const FREE_BYTES: usize = 1 << 20;
 
 /// See the module.
 pub(crate) struct Gate {
     pub(crate) members: MembershipWatch,
     pub(crate) access: Arc<Access>,
+    pub(crate) buffers: Arc<ClientBuffers>,
 }
 
 impl Admission for Gate {
@@ -30,6 +34,12 @@ impl Admission for Gate {
     }
 
     fn removed(&self, caller: &PeerIdentity) -> BoxFuture<'static, ()> {
-        self.members.removed(caller)
+        let PeerIdentity::Client { name } = caller.clone() else { return self.members.removed(caller) };
+        let access = self.access.clone();
+        Box::pin(async move { access.until_revoked(&name).await })
+    }
+
+    fn open_account(&self, caller: &PeerIdentity) -> Option<Account> {
+        matches!(caller, PeerIdentity::Client { .. }).then(|| self.buffers.open_account(FREE_BYTES))
     }
 }

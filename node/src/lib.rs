@@ -34,7 +34,9 @@ pub mod engine;
 pub mod env;
 pub mod feed;
 mod gate;
+mod http_server;
 pub mod membership;
+mod open_files;
 pub mod placement;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
@@ -42,6 +44,7 @@ mod probes;
 mod readiness;
 pub mod recover;
 pub mod redis;
+mod reload;
 pub mod replication;
 pub mod run;
 pub mod security;

@@ -6,12 +6,13 @@ use std::sync::{Arc, OnceLock};
 
 use axum::Router;
 use axum::body::Body;
+use axum::extract::ConnectInfo;
 use axum::http::header::{CONTENT_TYPE, HOST};
 use axum::http::{HeaderMap, Request, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use hyper_util::rt::TokioIo;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 
 use crate::api::Metrics;
 use crate::env::Clock;
@@ -28,19 +29,14 @@ const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset
 const KEYS_TYPE: &str = "application/jwk-set+json";
 
 /// Answers `/livez` as long as the process runs, `/readyz` by whether the node takes calls, `/metrics`
-/// once it is up, the keys of access tokens, and what `more` has.
-///
-/// # Errors
-/// The address is taken, or not this machine's.
-pub(crate) async fn serve(
-    address: &str,
+/// once it is up, and the keys of access tokens.
+pub(crate) fn routes(
     readiness: Arc<Readiness>,
     metrics: Arc<OnceLock<Metrics>>,
     metrics_login: Option<token_endpoints::Shared>,
-    more: Router,
     tokens: Tokens,
     clock: Arc<dyn Clock>,
-) -> std::io::Result<()> {
+) -> Router {
     let tokens = Arc::new(tokens);
     let keys = move || {
         let keys = tokens.key_set(clock.wall_ms());
@@ -56,15 +52,11 @@ pub(crate) async fn serve(
             }
         }
     };
-    let routes = Router::new()
+    Router::new()
         .route("/livez", get(|| async { "alive\n" }))
         .route("/readyz", get(ready))
-        .route("/metrics", get(move |headers| tell(metrics, metrics_login, headers)))
+        .route("/metrics", get(move |from, headers| tell(metrics, metrics_login, from, headers)))
         .route("/.well-known/jwks.json", get(keys))
-        .merge(more);
-    // The console looks where a password comes from.
-    let routes = routes.into_make_service_with_connect_info::<SocketAddr>();
-    axum::serve(TcpListener::bind(address).await?, routes).await
 }
 
 /// Asks the node that answers at `address` whether it takes calls.
@@ -97,9 +89,12 @@ async fn status(address: &str) -> Result<StatusCode, Box<dyn std::error::Error +
 async fn tell(
     metrics: Arc<OnceLock<Metrics>>,
     login: Option<token_endpoints::Shared>,
+    ConnectInfo(from): ConnectInfo<SocketAddr>,
     headers: HeaderMap,
 ) -> Response {
-    if let Some(refusal) = login.and_then(|login| token_endpoints::refusal_of_metrics(&login, &headers)) {
+    if let Some(login) = login
+        && let Some(refusal) = token_endpoints::refusal_of_metrics(&login, from, &headers).await
+    {
         return refusal;
     }
     let Some(metrics) = metrics.get() else {

@@ -1,8 +1,6 @@
 //! A whole node, from its parts; the simulation runs this same function.
 
-use std::collections::BTreeMap;
 use std::future::Future;
-use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -12,10 +10,10 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use crate::access::{Access, Grants, GrantsError, GrantsRenewal};
+use crate::access::{Access, Grants, GrantsError};
 use crate::api::{Api, ApiParts, Endings, Metrics, TokenEndpoints};
 use crate::audit::Audit;
-use crate::config::{Config, ConfigError, RedisConfig};
+use crate::config::{Config, ConfigError};
 use crate::console::{Console, ConsoleParts};
 use crate::engine::{Engine, EngineConfig, EngineError};
 use crate::env::Environment;
@@ -23,14 +21,16 @@ use crate::gate::Gate;
 use crate::membership::{Lobby, LocalNode, Members, MembershipError};
 use crate::readiness::{follow_readiness, follow_serving};
 use crate::redis::{RedisListener, RedisParts, RedisServer};
+use crate::reload::{Reloader, Snapshot};
 use crate::replication::Replication;
 use crate::security::keys::KeyError;
-use crate::security::{ClusterKey, NodeTls, Renewal, TlsError, read_password};
+use crate::security::{ClusterKey, NodeTls, Passwords, TlsError};
 use crate::store::{Store, StoreError};
 use crate::telemetry::{Counters, Logs, Readiness};
 use crate::tokens::Tokens;
 use crate::transport::{
-    PeerChannels, SharedListener, TlsChannels, TransportError, serve_members, serve_while, while_starting,
+    ClientBuffers, PeerChannels, SharedListener, TlsChannels, TransportError, serve_members, serve_while,
+    while_starting,
 };
 
 /// How long connections may take to close once nothing is under way on them.
@@ -107,8 +107,8 @@ pub enum RunError {
 pub struct Process {
     /// Whether the node can serve, as its health service tells it.
     pub serving: Arc<Readiness>,
-    /// Has the certificate files read again. None: they are read once.
-    pub renew_certificates: Option<Arc<Notify>>,
+    /// Has certificates, grants and passwords reloaded immediately.
+    pub reload_requests: Arc<Notify>,
     /// The node's figures, once it is up.
     pub metrics: Arc<OnceLock<Metrics>>,
     /// Introspection and revocation of tokens over HTTP, once the node is up.
@@ -153,6 +153,7 @@ pub async fn run_in(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
     config.validate()?;
+    let loaded = Snapshot::take(&config);
     let key = ClusterKey::read(&config.keys.cluster_key_file)?;
     let (cluster_id, identity) = (&config.node.cluster_id, config.node.identity());
     let tls = NodeTls::load(&config.tls, cluster_id, &identity, env.clock.clone())?;
@@ -164,8 +165,12 @@ pub async fn run_in(
         tracing::warn!(certificate = %config.tls.cert_file.display(), "the node's certificate: {problem}");
     }
     let mut redis = RedisDoor::open(&config, &tls, &env).await?;
-    let token_clients = read_passwords(&config.api.token_clients, "api.token_clients");
-    let token_clients = token_clients.map_err(RunError::TokenClients)?;
+    let token_clients = Arc::new(Passwords::read(config.token_client_passwords()));
+    if let Some(problem) = token_clients.problem() {
+        return Err(RunError::TokenClients(problem));
+    }
+    // A node starts without it. The console then reports the problem at each login.
+    let console_password = Arc::new(Passwords::read(config.console_passwords()));
     let access = open_access(&config, &key, &env)?;
     let (listener, lobby) = (SharedListener::new(listener), Lobby::default());
     // Boxed because the wrapper below would otherwise hold several copies of this large future.
@@ -196,8 +201,18 @@ pub async fn run_in(
     }
     // A process has one node.
     let _ = process.metrics.set(node.api.metrics());
-    let _ = process.token_endpoints.set(node.api.token_endpoints(token_clients));
-    let _ = process.console.set(node.console(&config, &env, process.logs.clone()));
+    let _ = process.token_endpoints.set(node.api.token_endpoints(token_clients.clone()));
+    let _ = process.console.set(Console::new(ConsoleParts {
+        here: node.api.operations(),
+        own: node.members.replica_id(),
+        membership: node.members.watch(),
+        channels: node.channels.clone(),
+        logs: process.logs.clone(),
+        password: console_password.clone(),
+        viewers_need_login: config.api.metrics_need_login,
+        access: access.clone(),
+        env: env.clone(),
+    }));
     let (engine, members, disk_failed) =
         (node.engine.clone(), node.members.clone(), process.disk_failed.clone());
     let watch_disk = async move {
@@ -210,41 +225,30 @@ pub async fn run_in(
         disk_failed.cancel();
     };
     env.spawn.spawn("run.disk", Box::pin(watch_disk));
-    if let Some(asked) = &process.renew_certificates {
-        let (files, own, clock) = (config.tls.clone(), identity, env.clock.clone());
-        let renewal = Renewal { files, own, tls: tls.clone(), clock, asked: asked.clone() };
-        let stopping = node.endings.stopping.clone();
-        let renew = async move { stopping.run_until_cancelled(renewal.run()).await.unwrap_or_default() };
-        env.spawn.spawn("run.certificates", Box::pin(renew));
-    }
-    if !config.access.grants_file.as_os_str().is_empty() {
-        let (path, access) = (config.access.grants_file.clone(), access.clone());
-        let renewal = GrantsRenewal { path, access, spawn: env.spawn.clone() };
-        let stopping = node.endings.stopping.clone();
-        let renew = async move { stopping.run_until_cancelled(renewal.run()).await.unwrap_or_default() };
-        env.spawn.spawn("run.grants", Box::pin(renew));
-    }
+    let mut passwords = vec![token_clients, console_password];
+    passwords.extend(redis.as_ref().map(|redis| redis.passwords.clone()));
+    let reloader = Reloader {
+        config: config.clone(),
+        env: env.clone(),
+        tls: tls.clone(),
+        access: access.clone(),
+        passwords,
+        requests: process.reload_requests.clone(),
+    };
+    let reload = node.endings.stopping.clone().run_until_cancelled_owned(reloader.run(loaded));
+    env.spawn.spawn("run.reload", Box::pin(reload.map(drop)));
+    let buffers = ClientBuffers::new(config.transport.client_buffer_bytes_max);
     if let Some(redis) = redis {
-        redis.serve(&node, &config, &env);
+        redis.serve(&node, &config, &env, buffers.clone());
     }
     let close = node.endings.closing.clone().cancelled_owned();
-    let (limits, admission) = (&config.transport, Arc::new(Gate { members: node.members.watch(), access }));
+    let (limits, admission) =
+        (&config.transport, Arc::new(Gate { members: node.members.watch(), access, buffers }));
     let served = serve_members(Box::new(listener), tls, node.routes(), limits, &env, admission, close);
     let ended = node.supervise(served, shutdown, Duration::from_millis(config.api.drain_timeout_ms)).await;
     node.close().await;
     tracing::info!(node = config.node.name, "node has stopped");
     ended
-}
-
-/// The passwords in some files, by the names that a setting gives them.
-fn read_passwords(
-    files: &BTreeMap<String, PathBuf>,
-    setting: &str,
-) -> Result<BTreeMap<String, String>, String> {
-    let read = |(name, file): (&String, &PathBuf)| {
-        Ok((name.clone(), read_password(file, &format!("{setting}.{name}"))?))
-    };
-    files.iter().map(read).collect()
 }
 
 /// What clients may do, by the file that the configuration names.
@@ -267,35 +271,35 @@ fn open_access(config: &Config, key: &ClusterKey, env: &Environment) -> Result<A
 /// Where Redis clients come in, if they may.
 struct RedisDoor {
     listener: RedisListener,
-    password: Option<String>,
-    users: BTreeMap<String, String>,
+    passwords: Arc<Passwords>,
 }
 
 impl RedisDoor {
     /// Listens at once, so that a wrong setting is told before the node has started.
     async fn open(config: &Config, tls: &NodeTls, env: &Environment) -> Result<Option<Self>, RunError> {
-        let RedisConfig { listen, password_file, users, .. } = &config.redis;
+        let listen = &config.redis.listen;
         if listen.is_empty() {
             return Ok(None);
         }
-        let has_password = !password_file.as_os_str().is_empty();
-        let password = has_password.then(|| read_password(password_file, "redis.password_file")).transpose();
         let listener =
             env.network.listen(listen).await.map_err(|error| {
                 RunError::Redis(format!("cannot listen at {listen} (redis.listen): {error}"))
             })?;
         let listener = RedisListener::new(listener, &config.redis, tls, env);
-        let users = read_passwords(users, "redis.users").map_err(RunError::Redis)?;
-        Ok(Some(Self { listener, password: password.map_err(RunError::Redis)?, users }))
+        let passwords = Arc::new(Passwords::read(config.redis_passwords()));
+        match passwords.problem() {
+            Some(problem) => Err(RunError::Redis(problem)),
+            None => Ok(Some(Self { listener, passwords })),
+        }
     }
 
-    fn serve(self, node: &Node, config: &Config, env: &Environment) {
+    fn serve(self, node: &Node, config: &Config, env: &Environment, buffers: Arc<ClientBuffers>) {
         let parts = RedisParts {
             keys: node.api.service().keys().clone(),
             env: env.clone(),
             config: &config.redis,
-            password: self.password,
-            users: self.users,
+            passwords: self.passwords,
+            buffers,
         };
         let served = RedisServer::new(parts).serve(self.listener, node.endings.stopping.clone());
         env.spawn.spawn("redis.accept", Box::pin(served));
@@ -396,19 +400,6 @@ impl Node {
             .routes()
             .add_service(self.members.service())
             .add_service(self.replication.service(self.api.forwarded()))
-    }
-
-    fn console(&self, config: &Config, env: &Environment, logs: Option<Arc<Logs>>) -> Console {
-        let password_file = &config.api.console_password_file;
-        Console::new(ConsoleParts {
-            here: self.api.operations(),
-            own: self.members.replica_id(),
-            membership: self.members.watch(),
-            channels: self.channels.clone(),
-            logs,
-            password_file: (!password_file.as_os_str().is_empty()).then(|| password_file.clone()),
-            env: env.clone(),
-        })
     }
 
     /// Serves until the node is told to stop, or may not go on; then drains.

@@ -1,9 +1,10 @@
 //! `POST /introspect` (RFC 7662) and `POST /revoke` (RFC 7009) at the operations port, and the login of their clients.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use axum::extract::rejection::FormRejection;
-use axum::extract::{DefaultBodyLimit, State};
+use axum::extract::{ConnectInfo, State};
 use axum::http::header::{AUTHORIZATION, CACHE_CONTROL, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -11,13 +12,11 @@ use axum::routing::post;
 use axum::{Form, Json, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::api::{TokenEndpoints, Unanswered};
-
-/// No token is longer than 16 KiB.
-const BODY_BYTES_MAX: usize = 32 << 10;
+use crate::api::{Credentials, TokenEndpoints, Unanswered};
 
 /// Other fields, such as `token_type_hint`, say nothing that matters here.
 #[derive(Deserialize)]
@@ -25,44 +24,69 @@ struct Asked {
     token: String,
     /// For session ids, which do not say it themselves.
     namespace: Option<String>,
+    /// With `client_secret`, the alternative to Basic authentication that many libraries default to.
+    client_id: Option<String>,
+    client_secret: Option<String>,
+}
+
+impl Asked {
+    fn credentials(&self, headers: &HeaderMap) -> Vec<Credentials> {
+        match (basic(headers), self.client_id.clone().zip(self.client_secret.clone())) {
+            (None, Some((client, password))) => vec![Credentials { client, password }],
+            (basic, _) => basic.unwrap_or_default(),
+        }
+    }
 }
 
 pub(crate) type Shared = Arc<OnceLock<TokenEndpoints>>;
 type Given = Result<Form<Asked>, FormRejection>;
 
 pub(crate) fn routes(endpoints: Shared) -> Router {
-    Router::new()
-        .route("/introspect", post(introspect))
-        .route("/revoke", post(revoke))
-        .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
-        .with_state(endpoints)
+    Router::new().route("/introspect", post(introspect)).route("/revoke", post(revoke)).with_state(endpoints)
 }
 
-async fn introspect(State(endpoints): State<Shared>, headers: HeaderMap, given: Given) -> Response {
+async fn introspect(
+    State(endpoints): State<Shared>,
+    ConnectInfo(from): ConnectInfo<SocketAddr>,
+    headers: HeaderMap,
+    given: Given,
+) -> Response {
     let Some(endpoints) = endpoints.get() else { return starting() };
-    let Ok(Form(Asked { token, .. })) = given else { return refused("invalid_request") };
-    let (client, password) = basic(&headers).unwrap_or_default();
-    match endpoints.introspect(&client, &password, &token).await {
+    let Ok(Form(asked)) = given else { return refused("invalid_request") };
+    let introspected = async {
+        let caller = endpoints.log_in(from, &asked.credentials(&headers)).await?;
+        endpoints.introspect(&caller, &asked.token).await
+    };
+    match introspected.await {
         Ok(answer) => ([(CACHE_CONTROL, "no-store")], Json(answer)).into_response(),
         Err(why) => unanswered(&why),
     }
 }
 
-async fn revoke(State(endpoints): State<Shared>, headers: HeaderMap, given: Given) -> Response {
+async fn revoke(
+    State(endpoints): State<Shared>,
+    ConnectInfo(from): ConnectInfo<SocketAddr>,
+    headers: HeaderMap,
+    given: Given,
+) -> Response {
     let Some(endpoints) = endpoints.get() else { return starting() };
-    let Ok(Form(Asked { token, namespace })) = given else { return refused("invalid_request") };
-    let (client, password) = basic(&headers).unwrap_or_default();
-    match endpoints.revoke(&client, &password, &token, namespace.as_deref()).await {
-        Ok(()) => StatusCode::OK.into_response(),
-        Err(why) => unanswered(&why),
-    }
+    let Ok(Form(asked)) = given else { return refused("invalid_request") };
+    let revoked = async {
+        let caller = endpoints.log_in(from, &asked.credentials(&headers)).await?;
+        endpoints.revoke(&caller, &asked.token, asked.namespace.as_deref()).await
+    };
+    revoked.await.map_or_else(|why| unanswered(&why), |()| StatusCode::OK.into_response())
 }
 
 /// The answer to a client that may not read metrics; none if it may.
-pub(crate) fn refusal_of_metrics(endpoints: &Shared, headers: &HeaderMap) -> Option<Response> {
+pub(crate) async fn refusal_of_metrics(
+    endpoints: &Shared,
+    from: SocketAddr,
+    headers: &HeaderMap,
+) -> Option<Response> {
     let Some(endpoints) = endpoints.get() else { return Some(starting()) };
-    let (client, password) = basic(headers).unwrap_or_default();
-    Some(match endpoints.admit_to_metrics(&client, &password).err()? {
+    let caller = endpoints.log_in(from, &basic(headers).unwrap_or_default()).await;
+    Some(match caller.and_then(|caller| endpoints.admit_to_metrics(&caller)).err()? {
         Unanswered::NotGranted => (StatusCode::FORBIDDEN, "metrics need the role operate\n").into_response(),
         why => unanswered(&why),
     })
@@ -86,6 +110,12 @@ fn unanswered(why: &Unanswered) -> Response {
         }
         Unanswered::NotGranted => refused("unauthorized_client"),
         Unanswered::Invalid => refused("invalid_request"),
+        Unanswered::NamespaceNeeded => {
+            let description = "this node found no such session, but cannot list all namespaces of the client; send the \
+                               parameter namespace, or name the namespaces in the client's grant";
+            let error = json!({ "error": "unsupported_token_type", "error_description": description });
+            (StatusCode::BAD_REQUEST, Json(error)).into_response()
+        }
         Unanswered::Failed(failure) => {
             let wait_s = failure.reason().retry_after_ms().div_ceil(1_000).max(1).to_string();
             let text = format!("{}\n", failure.reason().as_str());
@@ -94,13 +124,19 @@ fn unanswered(why: &Unanswered) -> Response {
     }
 }
 
-/// Name and password, as HTTP's basic authentication has them.
-fn basic(headers: &HeaderMap) -> Option<(String, String)> {
+/// What Basic authentication may mean. OAuth libraries form-encode both parts (RFC 6749, section 2.3.1); curl and
+/// Prometheus do not.
+fn basic(headers: &HeaderMap) -> Option<Vec<Credentials>> {
     let given = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (scheme, encoded) = given.split_once(' ')?;
     let decoded = STANDARD.decode(encoded.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"))?;
     let (name, password) = std::str::from_utf8(&decoded).ok()?.split_once(':')?;
-    Some((name.to_owned(), password.to_owned()))
+    let form_decode =
+        |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
+    Some(vec![
+        Credentials { client: form_decode(name), password: form_decode(password) },
+        Credentials { client: name.to_owned(), password: password.to_owned() },
+    ])
 }
 
 #[cfg(test)]
@@ -111,7 +147,7 @@ mod tests {
     fn who_asks_is_read_as_http_has_it() {
         let read = |given: &str| {
             let headers = HeaderMap::from_iter([(AUTHORIZATION, given.parse().unwrap())]);
-            basic(&headers).map(|(name, password)| format!("{name} {password}"))
+            basic(&headers).map(|readings| format!("{} {}", readings[0].client, readings[0].password))
         };
         assert_eq!(read("Basic Z2F0ZXdheTphOmI=").as_deref(), Some("gateway a:b"));
         assert_eq!(read("basic  Z2F0ZXdheTo=").as_deref(), Some("gateway "));

@@ -55,5 +55,5 @@ async fn unusable_certificates_are_told_apart() {
     let Err(Error::Config(ConfigError::Invalid { problem, .. })) = cluster.connect(config).await else {
         panic!()
     };
-    assert!(problem.contains("does not fit"), "{problem}");
+    assert!(problem.contains("does not match the certificate"), "{problem}");
 }

@@ -159,3 +159,30 @@ async fn answers_to_people_say_what_is_so_and_what_to_try() {
     })
     .await;
 }
+
+#[test]
+fn a_password_in_a_url_is_not_repeated() {
+    const URL: &str = "redis://:hunter2hunter2@127.0.0.1:1";
+    for arguments in [
+        &["import", "redis", "--prefix", "a", "--from", URL][..],
+        &["status", URL],
+        &[URL],
+        &["status", "--context", URL],
+    ] {
+        let output =
+            std::process::Command::new(env!("CARGO_BIN_EXE_sojourn")).args(arguments).output().unwrap();
+        assert!(!output.status.success() && !format!("{output:?}").contains("hunter2"), "{output:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_local_cluster_starts_after_its_directory_was_moved() {
+    let mut cluster = Cluster::up("eu", 1);
+    let id = cluster.client("eu").await.create("shop").await.unwrap().id;
+    cluster.stop();
+    let moved = tempfile::tempdir().unwrap();
+    std::fs::rename(cluster.data.path(), moved.path()).unwrap();
+    cluster.data = moved;
+    cluster.stop_and_start();
+    cluster.client("eu").await.get("shop", &id).await.unwrap();
+}

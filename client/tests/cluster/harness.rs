@@ -73,6 +73,10 @@ impl Cluster {
 
     /// Stops every process in order.
     pub(crate) fn stop(&mut self) {
+        // The ID of a process that has ended may belong to another by now.
+        if matches!(self.supervisor.try_wait(), Ok(Some(_))) {
+            return;
+        }
         let pid = self.supervisor.id().to_string();
         let _ = Command::new("kill").args(["-TERM", &pid]).status();
         let _ = self.supervisor.wait();

@@ -27,6 +27,7 @@ mod founding;
 mod harness;
 mod identities;
 mod json;
+mod least_privilege;
 mod levels;
 mod lifecycle;
 mod load;

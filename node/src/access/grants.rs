@@ -1,6 +1,7 @@
-//! PURE. The file of grants.
+//! The file of grants.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 
 use serde::Deserialize;
 
@@ -78,6 +79,18 @@ pub struct Grants {
 }
 
 impl Grants {
+    /// Reads a file.
+    ///
+    /// # Errors
+    /// It is unreadable or invalid.
+    pub fn read(path: &Path) -> Result<Self, GrantsError> {
+        let text = sojourn_files::text::read(path).map_err(|error| GrantsError::Unreadable {
+            path: path.display().to_string(),
+            detail: error.to_string(),
+        })?;
+        Self::parse(&text)
+    }
+
     /// Reads a file's text.
     ///
     /// # Errors
@@ -128,6 +141,14 @@ impl Grants {
             grant.roles.iter().any(|held| held.includes(role))
                 && namespace.is_none_or(|namespace| grant.covers(namespace) || planted!(TenantsAreNotApart))
         })
+    }
+
+    /// The namespaces that a client's grants of a role name in full, and whether none of them has a pattern.
+    pub(super) fn namespaces(&self, client: &str, role: Role) -> (BTreeSet<String>, bool) {
+        let grants = self.of(client).filter(|grant| grant.roles.iter().any(|held| held.includes(role)));
+        let (patterns, names): (BTreeSet<_>, _) =
+            grants.flat_map(|grant| grant.namespaces.clone()).partition(|name| name.ends_with('*'));
+        (names, patterns.is_empty())
     }
 
     /// Whether a client has any grant.

@@ -88,7 +88,7 @@ pub const METHODS: &[(&str, Option<Role>)] = &[
 ];
 
 /// Methods whose calls are in the audit log, as far as they change who is in, or what is allowed.
-const AUDITED: [&str; 12] = [
+const AUDITED: [&str; 14] = [
     "Create",
     "Update",
     "Rotate",
@@ -101,12 +101,20 @@ const AUDITED: [&str; 12] = [
     "Import",
     "ChangeNodes",
     "SetLogFilter",
+    "KEYS",
+    "SCAN",
 ];
 
 /// The name of a method without that of its service, if its calls are in the audit log.
 pub(super) fn audited(path: &str) -> Option<&str> {
     let name = short(path);
     AUDITED.contains(&name).then_some(name)
+}
+
+/// A path for the audit log. The client chooses it, so only those of methods and of the metrics page are repeated.
+pub(super) fn known_path(path: &str) -> &str {
+    let is_known = METHODS.iter().any(|(known, _)| *known == path) || path == "/metrics";
+    if is_known { path } else { "(other)" }
 }
 
 /// The name of a method without that of its service.

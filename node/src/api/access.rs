@@ -1,6 +1,8 @@
 //! Which grant each request needs, and what of a response its client may see.
 
+use futures::stream::{self, Stream, StreamExt};
 use sojourn_proto::{directory, export, feed, session, token};
+use tonic::Status;
 
 use super::status::Failure;
 use crate::access::Caller;
@@ -11,6 +13,24 @@ pub(super) trait RequiresGrant {
     /// # Errors
     /// The client has no grant for the request, or exceeds its rate limit.
     fn permit(&self, caller: &Caller) -> Result<Permit<'static>, Failure>;
+}
+
+/// Ends a stream with `NOT_GRANTED` once its grant is removed. No message follows the removal.
+pub(super) fn while_granted<T>(
+    messages: impl Stream<Item = Result<T, Status>>,
+    permit: Permit<'static>,
+) -> impl Stream<Item = Result<T, Status>> {
+    stream::try_unfold(
+        (Box::pin(messages), Box::pin(permit.revoked())),
+        |(mut messages, mut revoked)| async {
+            let message = tokio::select! {
+                biased;
+                denial = &mut revoked => return Err(denial.into_status()),
+                message = messages.next() => message.transpose()?,
+            };
+            Ok(message.map(|message| (message, (messages, revoked))))
+        },
+    )
 }
 
 /// An answer that may name what is not every client's business.
@@ -54,7 +74,7 @@ macro_rules! without_role {
     ($($method:literal: $request:ty;)*) => {$(
         impl RequiresGrant for $request {
             fn permit(&self, caller: &Caller) -> Result<Permit<'static>, Failure> {
-                Ok(Permit::without_role(caller, $method).into_owned())
+                Permit::without_role(caller, $method).map(Permit::into_owned)
             }
         }
     )*};

@@ -29,6 +29,7 @@ pub use crate::replication::Broadcast;
 pub use ending::Endings;
 pub use metrics::Metrics;
 pub use services::{Api, ApiParts};
+pub(crate) use token_endpoints::Credentials;
 pub use token_endpoints::{TokenEndpoints, Unanswered};
 
 pub use crate::status;

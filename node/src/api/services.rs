@@ -1,6 +1,5 @@
 //! Builds the services that a node offers to clients and operators.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -34,7 +33,7 @@ use crate::engine::Engine;
 use crate::env::Environment;
 use crate::membership::{Members, MembershipWatch};
 use crate::replication::{ForwardHandler, Lookups, Replication};
-use crate::security::{IdKeys, NodeTls};
+use crate::security::{IdKeys, NodeTls, Passwords};
 use crate::service::Service;
 use crate::session::ReplicaId;
 use crate::store::Store;
@@ -202,7 +201,7 @@ impl Api {
 
     /// Introspection and revocation of tokens over HTTP, for these clients by their passwords.
     #[must_use]
-    pub fn token_endpoints(&self, passwords: BTreeMap<String, String>) -> TokenEndpoints {
+    pub fn token_endpoints(&self, passwords: Arc<Passwords>) -> TokenEndpoints {
         TokenEndpoints::new(self.handler.clone(), self.tokens.clone(), passwords)
     }
 

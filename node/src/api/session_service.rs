@@ -41,8 +41,10 @@ impl Sessions {
         request: Request<Streaming<pb::PipelineRequest>>,
     ) -> Response<Answers<Streaming<pb::PipelineRequest>, R>> {
         let caller = self.handler.caller(request.extensions());
+        let meter = request.extensions().get().cloned();
         let (handler, calls) = (self.handler.clone(), request.into_inner());
-        let answers = Answers::new(handler, Origin::Client, caller, calls, &self.endings);
+        let mut answers = Answers::new(handler, Origin::Client, caller, calls, &self.endings);
+        answers.meter = meter;
         let mut response = Response::new(answers);
         let incarnation = self.handler.coordinator.engine.origin().incarnation;
         response.metadata_mut().insert(metadata::INCARNATION, incarnation.into());

@@ -1,6 +1,6 @@
 //! Tokens over HTTP, for services that speak no gRPC: introspection as RFC 7662 has it, revocation as RFC 7009.
 
-use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,14 +13,22 @@ use super::access::RequiresGrant;
 use super::handler::Handler;
 use super::status::{Failure, Reason};
 use super::token_service::TokenCalls;
-use crate::access::Caller;
-use crate::coordinator::{Operation, RevokeSession};
-use crate::security::PeerIdentity;
-use crate::service::{Request, Wait, is_well_formed};
+use crate::access::{Caller, LoginSource, Role};
+use crate::coordinator::{Operation, ReadOptions, RevokeSession};
+use crate::security::{Passwords, PeerIdentity};
+use crate::service::{Permit, Request, Wait, is_well_formed};
 use crate::tokens::{Claims, Tokens};
 
 /// What the feed and the audit log tell of a session that ended so.
 const REVOKE_REASON: &str = "token_revoked";
+/// The namespaces that are searched for a refresh token.
+const NAMESPACES_MAX: usize = 64;
+
+/// A client's name and password.
+pub(crate) struct Credentials {
+    pub(crate) client: String,
+    pub(crate) password: String,
+}
 
 /// Answers those who have a password.
 #[derive(Clone)]
@@ -28,7 +36,7 @@ pub struct TokenEndpoints {
     handler: Arc<Handler>,
     tokens: Arc<Tokens>,
     /// By the names of the clients.
-    passwords: Arc<BTreeMap<String, String>>,
+    passwords: Arc<Passwords>,
 }
 
 /// Why there is no answer.
@@ -40,6 +48,8 @@ pub enum Unanswered {
     NotGranted,
     /// No namespace has such a name.
     Invalid,
+    /// A refresh token was not found, but may be in a namespace that was not searched.
+    NamespaceNeeded,
     /// It cannot be told, or done, now.
     Failed(Failure),
 }
@@ -55,24 +65,21 @@ impl From<Failure> for Unanswered {
 }
 
 impl TokenEndpoints {
-    pub(super) fn new(
-        handler: Arc<Handler>,
-        tokens: Arc<Tokens>,
-        passwords: BTreeMap<String, String>,
-    ) -> Self {
-        Self { handler, tokens, passwords: passwords.into() }
+    pub(super) fn new(handler: Arc<Handler>, tokens: Arc<Tokens>, passwords: Arc<Passwords>) -> Self {
+        Self { handler, tokens, passwords }
     }
 
     /// What a token says, as JSON. Of one that is not good, or is none of this client's business, it says just that.
     ///
     /// # Errors
     /// See [`Unanswered`].
-    pub async fn introspect(&self, client: &str, password: &str, token: &str) -> Result<Value, Unanswered> {
-        let caller = self.caller(client, password)?;
+    pub async fn introspect(&self, caller: &Caller, token: &str) -> Result<Value, Unanswered> {
         let inactive = || json!({ "active": false });
-        let Some(claims) = self.claims(token) else { return Ok(inactive()) };
+        let Some(claims) = self.claims(token) else { return Ok(caller.throttle().map(|()| inactive())?) };
+        // RFC 9449, section 6.2. A token that is bound to a certificate stays a bearer token (RFC 8705).
+        let token_type = if claims.cnf.contains_key("jkt") { "DPoP" } else { "Bearer" };
         let request = IntrospectRequest { namespace: claims.namespace, access_token: token.to_owned() };
-        let permit = match request.permit(&caller).map_err(Unanswered::from) {
+        let permit = match request.permit(caller).map_err(Unanswered::from) {
             Err(Unanswered::NotGranted) => return Ok(inactive()),
             permit => permit?,
         };
@@ -82,32 +89,61 @@ impl TokenEndpoints {
             return Ok(inactive());
         };
         claims.insert("active".to_owned(), Value::Bool(found.active));
-        claims.insert("token_type".to_owned(), "Bearer".into());
+        claims.insert("token_type".to_owned(), token_type.into());
         Ok(Value::Object(claims))
     }
 
-    /// Ends the session that a token is of, and with it all tokens of that session. The token is an access token or,
-    /// if the namespace is told, a session's id, which is the refresh token. One that is not good needs no end.
+    /// Ends the session that a token is of, and with it all tokens of that session. The token is an access token, or a
+    /// session ID, which is the refresh token. An invalid token is no error (RFC 7009, section 2.2).
     ///
     /// # Errors
     /// See [`Unanswered`].
     pub async fn revoke(
         &self,
-        client: &str,
-        password: &str,
+        caller: &Caller,
         token: &str,
         namespace: Option<&str>,
     ) -> Result<(), Unanswered> {
-        let caller = self.caller(client, password)?;
         let ended = match (self.claims(token), namespace) {
-            (Some(claims), _) => self.end_session_of(&caller, claims).await,
-            (None, Some(namespace)) => self.end_session(&caller, namespace, token).await,
-            (None, None) => return Ok(()),
+            (Some(claims), _) => self.end_session_of(caller, claims).await,
+            (None, Some(namespace)) => self.end_session(&permit(caller, namespace)?, token).await,
+            (None, None) if is_well_formed(token) => return self.find_and_end_session(caller, token).await,
+            (None, None) => caller.throttle(),
         };
         match ended {
-            Err(failure) if failure.reason() == Reason::SessionNotFound => Ok(()),
+            Err(failure) if matches!(failure.reason(), Reason::SessionNotFound | Reason::SessionRotated) => {
+                Ok(())
+            }
             ended => Ok(ended?),
         }
+    }
+
+    /// A session ID does not name its namespace, so it is looked up in those that the client may write.
+    async fn find_and_end_session(&self, caller: &Caller, id: &str) -> Result<(), Unanswered> {
+        let (mut namespaces, is_complete) = caller.namespaces(Role::App);
+        if !is_complete {
+            let in_use = self.handler.coordinator.engine.namespaces();
+            namespaces.extend(in_use.into_iter().filter(|namespace| caller.has_role(Role::App, namespace)));
+        }
+        // Success is reported only if the session is certain not to live on.
+        let mut outcome = match namespaces.len() {
+            0 if is_complete => Err(Unanswered::NotGranted),
+            ..=NAMESPACES_MAX if is_complete => Ok(()),
+            _ => Err(Unanswered::NamespaceNeeded),
+        };
+        for namespace in namespaces.iter().take(NAMESPACES_MAX) {
+            let permit = permit(caller, namespace)?;
+            let read = Request::new(id.to_owned(), Operation::Read(ReadOptions::default()));
+            let Err(failure) = self.handler.service.resume(&permit, read, Wait::Dispatch, None).await else {
+                return Ok(self.end_session(&permit, id).await?);
+            };
+            match failure.reason() {
+                Reason::SessionNotFound => {}
+                Reason::SessionRevoked | Reason::SessionRotated => return Ok(()),
+                _ => outcome = Err(Unanswered::Failed(failure)),
+            }
+        }
+        outcome
     }
 
     async fn end_session_of(&self, caller: &Caller, claims: Claims) -> Result<(), Failure> {
@@ -124,20 +160,18 @@ impl TokenEndpoints {
         self.handler.service.execute(&permit, None, end).await.map(drop)
     }
 
-    async fn end_session(&self, caller: &Caller, namespace: &str, id: &str) -> Result<(), Failure> {
-        let permit =
-            RevokeRequest { namespace: namespace.to_owned(), ..Default::default() }.permit(caller)?;
+    async fn end_session(&self, permit: &Permit<'_>, id: &str) -> Result<(), Failure> {
         if !is_well_formed(id) {
             return Ok(());
         }
         let revoke = RevokeSession { reason: REVOKE_REASON.to_owned(), ..RevokeSession::default() };
         let request = Request::new(id.to_owned(), Operation::Revoke(revoke));
-        self.handler.service.resume(&permit, request, Wait::Dispatch, None).await.map(drop)
+        self.handler.service.resume(permit, request, Wait::Dispatch, None).await.map(drop)
     }
 
     /// Lets a client read the node's metrics.
-    pub(crate) fn admit_to_metrics(&self, client: &str, password: &str) -> Result<(), Unanswered> {
-        self.caller(client, password)?;
+    pub(crate) fn admit_to_metrics(&self, caller: &Caller) -> Result<(), Unanswered> {
+        let client = caller.name().unwrap_or_default();
         // A path that is no method needs the role `operate`.
         Ok(self.handler.access.may_call(&PeerIdentity::Client { name: client.to_owned() }, "/metrics")?)
     }
@@ -146,12 +180,27 @@ impl TokenEndpoints {
         self.tokens.check(token, self.handler.coordinator.env.clock.wall_ms())
     }
 
-    fn caller(&self, client: &str, password: &str) -> Result<Caller, Unanswered> {
-        let expected = self.passwords.get(client).ok_or(Unanswered::Stranger)?;
-        // Hashes are compared, so that the time it takes tells nothing.
-        if blake3::hash(expected.as_bytes()) != blake3::hash(password.as_bytes()) {
+    /// Authenticates a client. `readings` are the possible meanings of what it has sent.
+    pub(crate) async fn log_in(
+        &self,
+        from: SocketAddr,
+        readings: &[Credentials],
+    ) -> Result<Caller, Unanswered> {
+        // HTTP clients first try without a password, which is no wrong guess.
+        if readings.is_empty() {
             return Err(Unanswered::Stranger);
         }
-        Ok(self.handler.access.client(client))
+        let known =
+            readings.iter().map(|reading| reading.client.as_str()).find(|client| self.passwords.has(client));
+        let source = LoginSource::new("HTTP login", &from.to_string(), known.unwrap_or_default());
+        let is_correct =
+            |given: &&Credentials| self.passwords.check(&given.client, given.password.as_bytes()).is_some();
+        let access = &self.handler.access;
+        let login = access.log_in(source, || readings.iter().find(is_correct)).await;
+        login.map(|login| access.client(&login.client)).ok_or(Unanswered::Stranger)
     }
+}
+
+fn permit(caller: &Caller, namespace: &str) -> Result<Permit<'static>, Failure> {
+    RevokeRequest { namespace: namespace.to_owned(), ..Default::default() }.permit(caller)
 }

@@ -106,6 +106,19 @@ impl TokenCalls {
                     .with("missing", "login")
             })?;
         let now_ms = self.handler.coordinator.env.clock.wall_ms();
+        // Released verifiers require the claim, so it cannot be left out. Without a list entry, the earliest possible time is used.
+        let auth_time_ms = match auth.auth_time_ms {
+            0 => {
+                let listed = self.handler.coordinator.listed_login_ms(
+                    &request.namespace,
+                    &auth.principal,
+                    key,
+                    now_ms,
+                );
+                listed.await?.unwrap_or(session.created_at_ms)
+            }
+            given_ms => given_ms,
+        };
         let lifetime_ms = if request.lifetime_ms == 0 { LIFETIME_MS_DEFAULT } else { request.lifetime_ms };
         let exp = now_ms.saturating_add(lifetime_ms).min(session.absolute_deadline_ms) / 1_000;
         let jti: u128 = self.handler.coordinator.env.rng.with(|rng| rng.random());
@@ -121,7 +134,7 @@ impl TokenCalls {
             namespace: request.namespace.clone(),
             acr: auth.level.to_string(),
             amr: auth.methods,
-            auth_time: auth.auth_time_ms / 1_000,
+            auth_time: auth_time_ms / 1_000,
             roles: auth.roles,
             cnf: bindings(request).map(|(_, claim, it)| (claim.to_owned(), it.clone())).collect(),
         };

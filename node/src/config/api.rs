@@ -44,12 +44,17 @@ pub struct ApiConfig {
     /// `host:port` that answers plain HTTP with whether the node is alive (`/livez`) and takes calls
     /// (`/readyz`). Default: empty, none does.
     pub health_listen: String,
+    /// Connections to `health_listen`. A further one closes the one that has been idle longest. Default 1,024.
+    pub http_connections_max: usize,
+    /// Further host names under which browsers may open the console. Default: none.
+    pub console_hosts: Vec<String>,
     /// A file with the password for the console, the page at `health_listen`. Default: empty, the page shows the
     /// cluster and changes nothing.
     pub console_password_file: PathBuf,
     /// Services that may ask over HTTP whether access tokens are good, each with the file of its password.
     pub token_clients: BTreeMap<String, PathBuf>,
-    /// `/metrics` answers only those of them that have the role `operate`. Default: no, it answers everybody.
+    /// `/metrics` answers only those of them that have the role `operate`, and the console shows nothing before a login.
+    /// Default: no, both answer everybody.
     pub metrics_need_login: bool,
     /// How access tokens are signed. Default `EdDSA`.
     pub token_algorithm: TokenAlgorithm,
@@ -72,6 +77,8 @@ impl Default for ApiConfig {
             feed_cursor_interval_ms: 10_000,
             drain_timeout_ms: 5_000,
             health_listen: String::new(),
+            http_connections_max: 1_024,
+            console_hosts: Vec::new(),
             console_password_file: PathBuf::new(),
             token_clients: BTreeMap::new(),
             metrics_need_login: false,
@@ -89,6 +96,13 @@ impl ApiConfig {
                 allowed: "names of 1 to 64 characters of [a-z0-9_.-]".to_owned(),
             });
         }
+        if let Some(host) = self.console_hosts.iter().find(|host| host.contains([':', '/', '*'])) {
+            return Err(ConfigError::OutOfRange {
+                field: "api.console_hosts".to_owned(),
+                actual: format!("{host:?}"),
+                allowed: "host names without a scheme, port or wildcard".to_owned(),
+            });
+        }
         let day_ms = 24 * 60 * 60 * 1_000;
         let check = ConfigError::check_range::<u64>;
         check("api.call_timeout_default_ms", self.call_timeout_default_ms, 1, self.call_timeout_max_ms)?;
@@ -98,6 +112,7 @@ impl ApiConfig {
         check("api.feed_cursor_interval_ms", self.feed_cursor_interval_ms, 10, day_ms)?;
         ConfigError::check_range("api.lookups_per_second_max", self.lookups_per_second_max, 1, 1_000_000)?;
         let check = ConfigError::check_range::<usize>;
+        check("api.http_connections_max", self.http_connections_max, 1, 1 << 20)?;
         check("api.feed_watches_max", self.feed_watches_max, 0, 1 << 16)?;
         check("api.feed_message_bytes", self.feed_message_bytes, 1, 1 << 20)?;
         check("api.pipeline_calls_max", self.pipeline_calls_max, 1, 1 << 16)?;

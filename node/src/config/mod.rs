@@ -110,7 +110,7 @@ impl Config {
         section("membership", self.membership.validate())?;
         self.api.validate()?;
         ConfigError::check_range("audit.file_bytes_max", self.audit.file_bytes_max, 1 << 20, 1 << 40)?;
-        ConfigError::check_range("audit.files_max", self.audit.files_max, 1, 10_000)?;
+        ConfigError::check_range("audit.files_max", self.audit.files_max, 1, crate::audit::FILES_MAX)?;
         self.redis.validate()?;
         self.telemetry.validate()
     }

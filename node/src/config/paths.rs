@@ -1,10 +1,29 @@
-//! Expands `~` in paths, as a shell would.
+//! The files that the configuration names.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::{Config, ConfigError};
+use crate::security::PasswordFile;
 
 impl Config {
+    /// The password files of Redis users. The common one has the empty name.
+    pub(crate) fn redis_passwords(&self) -> BTreeMap<String, PasswordFile> {
+        let mut files = by_user("redis.users", &self.redis.users);
+        files.extend(unnamed("redis.password_file", &self.redis.password_file));
+        files
+    }
+
+    pub(crate) fn token_client_passwords(&self) -> BTreeMap<String, PasswordFile> {
+        by_user("api.token_clients", &self.api.token_clients)
+    }
+
+    /// At most one file, with the empty name.
+    pub(crate) fn console_passwords(&self) -> BTreeMap<String, PasswordFile> {
+        unnamed("api.console_password_file", &self.api.console_password_file)
+    }
+
+    /// Expands `~`, as a shell would.
     pub(super) fn expand_home(&mut self, home: Option<&Path>) -> Result<(), ConfigError> {
         for (field, path) in self.paths() {
             // Earlier releases created a directory that is literally named `~`. Its data must keep opening.
@@ -44,4 +63,15 @@ impl Config {
         paths.extend(self.redis.users.values_mut().map(|path| ("redis.users", path)));
         paths
     }
+}
+
+fn by_user(setting: &str, paths: &BTreeMap<String, PathBuf>) -> BTreeMap<String, PasswordFile> {
+    let file =
+        |user, path: &PathBuf| PasswordFile { path: path.clone(), setting: format!("{setting}.{user}") };
+    paths.iter().map(|(user, path)| (user.clone(), file(user, path))).collect()
+}
+
+fn unnamed(setting: &str, path: &Path) -> BTreeMap<String, PasswordFile> {
+    let file = PasswordFile { path: path.to_owned(), setting: setting.to_owned() };
+    (!path.as_os_str().is_empty()).then(|| (String::new(), file)).into_iter().collect()
 }

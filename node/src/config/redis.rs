@@ -81,6 +81,10 @@ impl Default for RedisConfig {
 }
 
 impl RedisConfig {
+    pub(crate) fn has_password(&self) -> bool {
+        !self.password_file.as_os_str().is_empty() || !self.users.is_empty()
+    }
+
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
         let is_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_.-".contains(c);
         // Room for the number of a database.
@@ -99,9 +103,8 @@ impl RedisConfig {
         if let Some(user) = self.users.keys().find(|user| !valid_name(user)) {
             return Err(invalid("redis.users", user, "names of 1 to 64 characters of [a-z0-9_.-]"));
         }
-        let has_password = !self.password_file.as_os_str().is_empty() || !self.users.is_empty();
         let is_here = self.listen.is_empty() || is_loopback(&self.listen);
-        let is_safe = is_here || self.tls && has_password;
+        let is_safe = is_here || self.tls && self.has_password();
         if !is_safe {
             let allowed = "an address of this machine alone, as 127.0.0.1:6379, unless redis.tls is true and \
                            redis.password_file or redis.users is set";

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
@@ -17,24 +17,20 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tokio_util::sync::CancellationToken;
 
 use super::Shown;
+use crate::access::{Access, LoginSource};
 use crate::env::{Environment, Rng};
-use crate::security::read_password;
+use crate::security::Passwords;
 
 const COOKIE_NAME: &str = "sojourn_console";
 
 /// A login that is not used for this long is over.
 const IDLE: Duration = Duration::from_secs(30 * 60);
 
-/// The time after a wrong password in which none is taken.
-const PAUSE: Duration = Duration::from_secs(1);
-
 /// Logins at the same time; a further one ends the one that was used longest ago.
 const LOGINS_MAX: usize = 64;
-
-/// Names the file of the password.
-const SETTING: &str = "api.console_password_file";
 
 /// Why something was not done, as the page shows it.
 #[derive(Debug, Serialize)]
@@ -56,16 +52,21 @@ impl IntoResponse for Refusal {
     }
 }
 
-/// A password or a cookie, of which only a hash is kept.
+/// A cookie, of which only a hash is kept.
 type Digest = [u8; 32];
 
 /// Who is logged in.
 pub(super) struct Logins {
-    password_file: Option<PathBuf>,
+    password: Arc<Passwords>,
+    access: Arc<Access>,
     env: Environment,
-    /// When each was used last, by the hash of its cookie.
-    open: Mutex<BTreeMap<Digest, Duration>>,
-    refused_at: Mutex<Option<Duration>>,
+    /// By the hash of the cookie.
+    open: Mutex<BTreeMap<Digest, Login>>,
+}
+
+struct Login {
+    used_at: Duration,
+    password_changed: CancellationToken,
 }
 
 #[derive(Deserialize)]
@@ -74,59 +75,67 @@ pub(super) struct Password {
 }
 
 impl Logins {
-    pub(super) fn new(password_file: Option<PathBuf>, env: Environment) -> Self {
-        Self { password_file, env, open: Mutex::default(), refused_at: Mutex::default() }
+    pub(super) fn new(password: Arc<Passwords>, access: Arc<Access>, env: Environment) -> Self {
+        Self { password, access, env, open: Mutex::default() }
     }
 
     /// Whether anybody can log in at all.
     pub(super) fn are_possible(&self) -> bool {
-        self.password_file.is_some()
+        !self.password.is_empty()
     }
 
-    /// Refuses whoever is not logged in.
+    /// Rejects a request without a login, and otherwise counts it as a use of the login.
     pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+        self.with_login(headers, |login| login.used_at = self.env.clock.monotonic())
+            .ok_or_else(login_required)
+    }
+
+    /// Whether a request has a login. This does not extend it, so an unattended page does not stay logged in.
+    pub(super) fn has_login(&self, headers: &HeaderMap) -> bool {
+        self.with_login(headers, |_| ()).is_some()
+    }
+
+    fn with_login(&self, headers: &HeaderMap, action: impl FnOnce(&mut Login)) -> Option<()> {
         let now = self.env.clock.monotonic();
         let mut open = self.open.lock();
-        open.retain(|_, used| now.saturating_sub(*used) < IDLE);
-        let used = cookie(headers).and_then(|cookie| open.get_mut(&digest(cookie)));
-        let used = used.ok_or_else(|| Refusal::new(StatusCode::UNAUTHORIZED, "log in first"))?;
-        *used = now;
-        Ok(())
+        open.retain(|_, login| {
+            now.saturating_sub(login.used_at) < IDLE && !login.password_changed.is_cancelled()
+        });
+        open.get_mut(&digest(cookie(headers)?)).map(action)
     }
 
     /// The cookie of a new login.
-    fn open(&self, given: &str) -> Result<String, Refusal> {
-        let now = self.env.clock.monotonic();
-        let mut refused_at = self.refused_at.lock();
-        if refused_at.is_some_and(|at| now.saturating_sub(at) < PAUSE) {
-            return Err(Refusal::new(
-                StatusCode::TOO_MANY_REQUESTS,
-                "a wrong password was given just now: wait a second",
-            ));
+    async fn open(&self, from: SocketAddr, given: &str) -> Result<String, Refusal> {
+        // A new password works immediately, not only after the next periodic reload.
+        self.password.reload();
+        let missing =
+            self.password.is_empty().then(|| "this node has no api.console_password_file".to_owned());
+        if let Some(problem) = missing.or_else(|| self.password.problem()) {
+            return Err(Refusal::new(StatusCode::SERVICE_UNAVAILABLE, problem));
         }
-        // Hashes are compared, so that the time it takes tells nothing.
-        if blake3::hash(given.as_bytes()) != blake3::hash(self.password()?.as_bytes()) {
-            *refused_at = Some(now);
-            return Err(Refusal::new(StatusCode::UNAUTHORIZED, "that is not the password"));
-        }
+        let source = LoginSource::new("console login", &from.to_string(), "");
+        let password_changed = self.access.log_in(source, || self.password.check("", given.as_bytes())).await;
+        let password_changed = password_changed
+            .ok_or_else(|| Refusal::new(StatusCode::UNAUTHORIZED, "that is not the password"))?;
         let cookie = URL_SAFE_NO_PAD.encode(self.env.rng.with(|rng| rng.random::<[u8; 32]>()));
         let mut open = self.open.lock();
         if open.len() >= LOGINS_MAX
-            && let Some(oldest) = open.iter().min_by_key(|(_, used)| **used).map(|(digest, _)| *digest)
+            && let Some(oldest) =
+                open.iter().min_by_key(|(_, login)| login.used_at).map(|(digest, _)| *digest)
         {
             open.remove(&oldest);
         }
-        open.insert(digest(&cookie), now);
+        open.insert(digest(&cookie), Login { used_at: self.env.clock.monotonic(), password_changed });
         Ok(cookie)
     }
+}
 
-    /// Read anew for each login, so that it can be changed while the node runs.
-    fn password(&self) -> Result<String, Refusal> {
-        let unable = |why: String| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, why);
-        let file = self.password_file.as_ref();
-        let file = file.ok_or_else(|| unable("this node has no api.console_password_file".to_owned()))?;
-        read_password(file, SETTING).map_err(unable)
-    }
+pub(super) fn login_required() -> Refusal {
+    Refusal::new(StatusCode::UNAUTHORIZED, "log in first")
+}
+
+pub(super) fn is_forwarded_https(headers: &HeaderMap) -> bool {
+    headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https")
 }
 
 pub(super) async fn log_in(
@@ -136,12 +145,12 @@ pub(super) async fn log_in(
     Json(Password { password }): Json<Password>,
 ) -> Result<Response, Refusal> {
     let logins = &console.get().ok_or_else(starting)?.logins;
-    let is_https = headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
+    let is_https = is_forwarded_https(&headers);
     if !from.ip().to_canonical().is_loopback() && !is_https {
         let why = "passwords are taken only from this machine or over HTTPS: open the console through an SSH tunnel";
         return Err(Refusal::new(StatusCode::FORBIDDEN, why));
     }
-    let (cookie, secure) = (logins.open(&password)?, if is_https { "; Secure" } else { "" });
+    let (cookie, secure) = (logins.open(from, &password).await?, if is_https { "; Secure" } else { "" });
     tracing::info!(%from, "an operator has logged in to the console");
     let cookie = format!("{COOKIE_NAME}={cookie}; Path=/console; HttpOnly; SameSite=Strict{secure}");
     Ok((StatusCode::NO_CONTENT, [(SET_COOKIE, cookie)]).into_response())
@@ -167,27 +176,4 @@ fn cookie(headers: &HeaderMap) -> Option<&str> {
     let mut pairs =
         cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
     pairs.find(|(name, _)| *name == COOKIE_NAME).map(|(_, value)| value)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_login_opens_the_console_and_a_wrong_password_delays_the_next() {
-        let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join("password");
-        std::fs::write(&file, "correct horse").unwrap();
-        let logins = Logins::new(Some(file), Environment::real());
-        let headers = |cookie: &str| {
-            let value = format!("a=b; {COOKIE_NAME}={cookie}").parse().unwrap();
-            HeaderMap::from_iter([(COOKIE, value)])
-        };
-        let cookie = logins.open("correct horse").unwrap();
-        logins.check(&headers(&cookie)).unwrap();
-        assert_eq!(logins.check(&headers("x")).unwrap_err().status, StatusCode::UNAUTHORIZED);
-        assert_eq!(logins.check(&HeaderMap::new()).unwrap_err().status, StatusCode::UNAUTHORIZED);
-        assert_eq!(logins.open("wrong").unwrap_err().status, StatusCode::UNAUTHORIZED);
-        assert_eq!(logins.open("correct horse").unwrap_err().status, StatusCode::TOO_MANY_REQUESTS);
-    }
 }

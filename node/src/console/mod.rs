@@ -3,29 +3,30 @@
 //! It asks and changes by the same calls as everybody else: its own node in this process, others over TLS.
 
 mod actions;
+mod hosts;
 mod login;
 mod page;
 mod state;
 mod stream;
 mod survey;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::{get, post};
-use tokio::sync::Semaphore;
 use tonic::service::Routes;
 
 use self::login::Logins;
 use self::survey::Survey;
+use crate::access::Access;
 use crate::env::Environment;
 use crate::membership::MembershipWatch;
+use crate::security::Passwords;
 use crate::session::ReplicaId;
 use crate::telemetry::Logs;
-use crate::transport::PeerChannels;
+use crate::transport::{EvictingSlots, PeerChannels};
 
-/// Pages that are open at the same time; each holds a stream.
+/// Open pages without a login, and likewise with one. Each holds a stream; a further one ends the oldest.
 const VIEWERS_MAX: usize = 32;
 
 /// What the console is built on.
@@ -40,8 +41,12 @@ pub struct ConsoleParts {
     pub channels: Arc<dyn PeerChannels>,
     /// The log of this process.
     pub logs: Option<Arc<Logs>>,
-    /// Holds the password; none: nobody can log in.
-    pub password_file: Option<PathBuf>,
+    /// The password, under the empty name. Without one, nobody can log in.
+    pub password: Arc<Passwords>,
+    /// The state of the cluster and the log are shown only after a login.
+    pub viewers_need_login: bool,
+    /// Slows down password guessing.
+    pub access: Arc<Access>,
     /// The seams.
     pub env: Environment,
 }
@@ -52,20 +57,24 @@ pub struct Console {
     survey: Survey,
     logins: Logins,
     logs: Option<Arc<Logs>>,
-    viewers: Arc<Semaphore>,
+    /// `None` if viewers need a login.
+    anonymous_viewers: Option<Arc<EvictingSlots>>,
+    operators: Arc<EvictingSlots>,
 }
 
 impl Console {
     /// Asks nobody before somebody looks.
     #[must_use]
     pub fn new(parts: ConsoleParts) -> Self {
-        let ConsoleParts { here, own, membership, channels, logs, password_file, env } = parts;
+        let ConsoleParts { here, own, membership, channels, logs, password, viewers_need_login, access, env } =
+            parts;
         Self {
-            logins: Logins::new(password_file, env.clone()),
+            logins: Logins::new(password, access, env.clone()),
             survey: Survey::new(here.clone(), own, membership, channels, env),
             here,
             logs,
-            viewers: Arc::new(Semaphore::new(VIEWERS_MAX)),
+            anonymous_viewers: (!viewers_need_login).then(|| EvictingSlots::new(VIEWERS_MAX)),
+            operators: EvictingSlots::new(VIEWERS_MAX),
         }
     }
 }
@@ -73,8 +82,8 @@ impl Console {
 /// The console once its node is up.
 pub(crate) type Shown = Arc<std::sync::OnceLock<Console>>;
 
-/// The page and what it calls.
-pub(crate) fn routes(console: Shown) -> Router {
+/// The page and what it calls, at IP addresses, `localhost` and the names in `hosts`.
+pub(crate) fn routes(console: Shown, hosts: Arc<[String]>) -> Router {
     Router::new()
         .route("/", get(page::index))
         .route("/console/{file}", get(page::file))
@@ -85,5 +94,6 @@ pub(crate) fn routes(console: Shown) -> Router {
         .route("/console/plan", post(actions::plan))
         .route("/console/change", post(actions::change))
         .route("/console/log-filter", post(actions::set_log_filter))
+        .route_layer(axum::middleware::from_fn_with_state(hosts, hosts::check))
         .with_state(console)
 }

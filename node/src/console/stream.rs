@@ -4,16 +4,16 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::HeaderMap;
 use axum::response::sse::{Event, Sse};
 use futures::Stream;
 use futures::stream;
 use serde::Serialize;
-use tokio::sync::OwnedSemaphorePermit;
 
-use super::login::{Refusal, starting};
+use super::login::{Refusal, login_required, starting};
 use super::{Console, Shown};
 use crate::telemetry::LogEvent;
+use crate::transport::Slot;
 
 /// Time between two states.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -34,21 +34,31 @@ struct Follow {
     /// The number of the last line of the log that was sent.
     logged: u64,
     is_first: bool,
-    _place: OwnedSemaphorePermit,
+    slot: Slot,
+    /// The headers of the request, if it had a login. The stream ends with that login.
+    login: Option<HeaderMap>,
 }
 
 pub(super) async fn events(
     State(console): State<Shown>,
+    headers: HeaderMap,
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Refusal> {
-    let viewers = console.get().ok_or_else(starting)?.viewers.clone();
-    let full = |_| Refusal::new(StatusCode::SERVICE_UNAVAILABLE, "too many pages are open at this node");
-    let place = viewers.try_acquire_owned().map_err(full)?;
-    let follow = Follow { console, logged: 0, is_first: true, _place: place };
+    let shown = console.get().ok_or_else(starting)?;
+    let login = shown.logins.has_login(&headers).then_some(headers);
+    let viewers = if login.is_some() { Some(&shown.operators) } else { shown.anonymous_viewers.as_ref() };
+    let slot = viewers.ok_or_else(login_required)?.acquire().await;
+    let follow = Follow { console, logged: 0, is_first: true, slot, login };
     Ok(Sse::new(stream::unfold(follow, |mut follow| async move {
         if !std::mem::take(&mut follow.is_first) {
             tokio::time::sleep(INTERVAL).await;
         }
-        let event = follow.console.get()?.event(&mut follow.logged).await;
+        let console = follow.console.get()?;
+        if follow.slot.evicted.is_cancelled()
+            || follow.login.as_ref().is_some_and(|login| !console.logins.has_login(login))
+        {
+            return None;
+        }
+        let event = console.event(&mut follow.logged).await;
         Some((Ok(event), follow))
     })))
 }

@@ -88,6 +88,12 @@ impl Engine {
         self.shared.population.lock().of(namespace)
     }
 
+    /// The namespaces that [`Self::tally_of`] has counted sessions in. Recent ones of other nodes may be missing.
+    #[must_use]
+    pub fn namespaces(&self) -> Vec<String> {
+        self.shared.population.lock().namespaces()
+    }
+
     /// The partition of a key.
     #[must_use]
     pub fn partition(&self, key: &Key) -> Partition {

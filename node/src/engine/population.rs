@@ -55,6 +55,10 @@ impl Population {
         take(&mut self.total, namespace, one);
     }
 
+    pub(super) fn namespaces(&self) -> Vec<String> {
+        self.total.keys().map(ToString::to_string).collect()
+    }
+
     /// What lives here of a namespace.
     pub(super) fn of(&self, namespace: &str) -> Tally {
         self.total.get(namespace).copied().unwrap_or_default()

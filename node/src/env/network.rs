@@ -21,7 +21,7 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
 /// The two ends of an accepted connection, each as `host:port`.
 #[derive(Clone, Debug)]
 pub struct Endpoints {
-    /// The client's address, for logs only.
+    /// The client's address, for logs and for slowing down password guessing.
     pub peer: String,
     /// The address that the client reached. It is specific even if the listener has a wildcard address.
     pub local: String,

@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
 /// Starts tasks; the simulation's implementation ties them to a simulated host.
@@ -12,6 +13,11 @@ pub trait Spawn: Send + Sync + 'static {
 
     /// Runs work that may wait for a disk, where it does not hold up other tasks.
     fn blocking(&self, work: Box<dyn FnOnce() + Send>);
+
+    /// Runs a long computation on this thread, after moving other tasks off it. Simulated time stands still meanwhile.
+    fn compute(&self, work: &mut dyn FnMut()) {
+        work();
+    }
 }
 
 impl dyn Spawn {
@@ -42,5 +48,12 @@ impl Spawn for TokioSpawn {
 
     fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
         tokio::task::spawn_blocking(work);
+    }
+
+    fn compute(&self, work: &mut dyn FnMut()) {
+        match Handle::current().runtime_flavor() {
+            RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
+            _ => work(),
+        }
     }
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -14,16 +15,20 @@ use super::events::Events;
 use super::keyspace::{Effects, Planner, Reads, Transaction};
 use super::protocol::{Limits, Reply};
 use super::rules::{Families, Rules};
-use super::script::Scripts;
+use super::script::{Scripts, Slots};
 use super::stats::Stats;
 use crate::access::{Caller, Role};
 use crate::config::RedisConfig;
 use crate::env::Environment;
+use crate::security::Passwords;
 use crate::service::Permit;
 use crate::service::keys::{Context, Decision, KeyAccess, Keys, Opened, Wait};
+use crate::transport::{Account, ClientBuffers};
 
 /// How many databases there are, from 0.
 pub(super) const DATABASES: u32 = 16;
+/// What a connection may buffer without charge: enough for a pipeline of ordinary sessions.
+const FREE_BYTES: usize = 128 << 10;
 
 /// What all connections of a node share.
 pub(super) struct Shared {
@@ -37,19 +42,44 @@ pub(super) struct Shared {
     pub(super) channels: Arc<Channels>,
     pub(super) events: Events,
     pub(super) scripts: Scripts,
-    /// That of the user `default`.
-    pub(super) password: Option<String>,
-    /// The passwords of all other users.
-    pub(super) users: BTreeMap<String, String>,
+    pub(super) script_slots: Slots,
+    /// By user. The common password has the empty name.
+    pub(super) passwords: Arc<Passwords>,
+    pub(super) buffers: Arc<ClientBuffers>,
     pub(super) limits: Limits,
     pub(super) config: RedisConfig,
     pub(super) stats: Stats,
+    pub(super) http_requests: AtomicU64,
 }
 
 impl Shared {
     /// Fails with the error that health checks and clients know, whatever keeps the node from serving.
     pub(super) fn check_ready(&self) -> Answer<()> {
         self.keys.check_ready().or_else(|_| error(LOADING))
+    }
+
+    pub(super) fn report_http_request(&self, from: &str) {
+        let total = self.http_requests.fetch_add(1, Ordering::Relaxed) + 1;
+        if total.is_power_of_two() {
+            tracing::warn!(
+                from,
+                total,
+                "closed a Redis connection that sent an HTTP request, possibly for a web page"
+            );
+        }
+    }
+
+    /// `user` is the one whose limit is reached; empty for `redis.connections_max`.
+    pub(super) fn report_rejection(&self, user: &str) {
+        let total = self.keys.counters().redis().connection_rejected();
+        // Clients retry in a tight loop, which must not flood the log.
+        if total.is_power_of_two() {
+            tracing::warn!(
+                total,
+                user,
+                "rejected a Redis client: redis.connections_max or its user's limit is reached"
+            );
+        }
     }
 }
 
@@ -60,6 +90,7 @@ pub(super) struct Client {
     pub(super) caller: Caller,
     pub(super) database: u32,
     pub(super) reads: Arc<Mutex<Reads>>,
+    pub(super) account: Account,
 }
 
 /// The key versions that `WATCH` has noted, by name.
@@ -67,7 +98,12 @@ pub(super) type Watched = BTreeMap<Bytes, u64>;
 
 impl Client {
     pub(super) fn new(shared: Arc<Shared>, caller: Caller) -> Self {
-        Self { shared, caller, database: 0, reads: Arc::default() }
+        let account = shared.buffers.open_account(FREE_BYTES);
+        Self { shared, caller, database: 0, reads: Arc::default(), account }
+    }
+
+    pub(super) fn user(&self) -> &str {
+        self.caller.name().unwrap_or_default()
     }
 
     pub(super) fn in_database(&self, database: u32) -> Self {
@@ -108,7 +144,7 @@ impl Client {
             shared.discards.record(rule, shared.keys.counters(), shared.env.clock.monotonic());
         }
         for name in effects.deleted {
-            shared.events.deleted(self.database, &name);
+            shared.events.deleted(self, &name);
         }
         for (name, at_ms) in effects.expiring {
             shared.events.will_expire(self.database, name, at_ms);
@@ -128,6 +164,15 @@ impl Client {
         let names: BTreeSet<Bytes> = names.into_iter().chain(watched.keys().cloned()).collect();
         let mut result = Ok(None);
         let mut effects = Effects::default();
+        let mut charge = self.account.charge(0);
+        // Nobody will read the reply of a connection that was closed for its memory.
+        let check_open = || {
+            if self.account.evicted().is_cancelled() {
+                error("OOM the connection buffers too much")
+            } else {
+                Ok(())
+            }
+        };
         let decide = |keys: Vec<(&[u8], Opened<'_>)>, context: &Context<'_>| {
             let mut planner = self.planner();
             let mut decision = Decision::Commit(Vec::new());
@@ -137,7 +182,10 @@ impl Client {
             result = match keys.iter().any(has_changed) {
                 true => Ok(None),
                 false => Transaction::open(keys, context).and_then(|mut transaction| {
+                    check_open()?;
                     let outcome = run(&mut transaction)?;
+                    charge.set(transaction.bytes());
+                    check_open()?;
                     decision = transaction.finish(&mut planner);
                     Ok(Some(outcome))
                 }),

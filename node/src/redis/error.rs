@@ -7,6 +7,7 @@ use crate::status::{Failure, Reason};
 pub(super) type Answer<T = Reply> = Result<T, Reply>;
 
 pub(super) const LOADING: &str = "LOADING Redis is loading the dataset in memory";
+pub(super) const TOO_MANY_CLIENTS: &str = "ERR max number of clients reached";
 pub(super) const SYNTAX: &str = "ERR syntax error";
 pub(super) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 pub(super) const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";

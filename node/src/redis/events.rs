@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::channels::{Channels, EXPIRED};
+use super::channels::{Channels, EXPIRED, Message};
 use super::client::{Client, Watched};
 use super::keyspace::Transaction;
 use crate::access::Role;
@@ -14,6 +14,8 @@ use crate::service::keys::KeyAccess;
 
 /// Keys whose expiry is tracked. Further ones expire without an event.
 const KEYS_MAX: usize = 200_000;
+/// The same limit for their names, in bytes.
+const NAME_BYTES_MAX: usize = 32 << 20;
 /// When a key that could not be read is checked again, in milliseconds.
 const RETRY_MS: u64 = 1_000;
 
@@ -30,6 +32,7 @@ pub(super) struct Events {
 struct Expiries {
     keys: BTreeMap<Name, u64>,
     order: BTreeSet<(u64, Name)>,
+    name_bytes: usize,
 }
 
 impl Events {
@@ -42,9 +45,9 @@ impl Events {
         !self.channels.are_silent()
     }
 
-    pub(super) fn deleted(&self, database: u32, name: &Bytes) {
-        self.expiries.lock().remove(&(database, name.clone()));
-        self.emit(database, name, "del");
+    pub(super) fn deleted(&self, client: &Client, name: &Bytes) {
+        self.expiries.lock().remove(&(client.database, name.clone()));
+        self.emit(client, name, "del");
     }
 
     pub(super) fn will_expire(&self, database: u32, name: Bytes, at_ms: u64) {
@@ -64,7 +67,7 @@ impl Events {
             let access = KeyAccess { writes: false, looks_up: false, locks_first: false };
             let Ok(permit) = client.permit("PTTL", Role::Read) else { continue };
             match client.transact(&permit, [name.clone()], (access, None), &Watched::new(), read).await {
-                Ok(Some(None)) => self.emit(database, &name, EXPIRED),
+                Ok(Some(None)) => self.emit(&client, &name, EXPIRED),
                 Ok(Some(Some(None))) => {}
                 Ok(Some(Some(Some(at_ms)))) => self.will_expire(database, name, at_ms),
                 Ok(None) | Err(_) => self.will_expire(database, name, now_ms + RETRY_MS),
@@ -72,17 +75,24 @@ impl Events {
         }
     }
 
-    fn emit(&self, database: u32, name: &Bytes, event: &'static str) {
-        self.channels.publish(&format!("__keyevent@{database}__:{event}").into(), name);
-        let of_key = [format!("__keyspace@{database}__:").as_bytes(), name].concat();
-        self.channels.publish(&of_key.into(), &Bytes::from_static(event.as_bytes()));
+    fn emit(&self, client: &Client, name: &Bytes, event: &'static str) {
+        let database = client.database;
+        let of_event = (format!("__keyevent@{database}__:{event}").into(), name.clone());
+        let of_key = ([format!("__keyspace@{database}__:").as_bytes(), name].concat().into(), event.into());
+        for (channel, payload) in [of_event, of_key] {
+            let message = Message { namespace: client.namespace().to_owned(), channel, payload };
+            if message.is_within_limits() {
+                self.channels.publish(message);
+            }
+        }
     }
 }
 
 impl Expiries {
     fn add(&mut self, name: Name, at_ms: u64) {
         self.remove(&name);
-        if self.keys.len() < KEYS_MAX {
+        if self.keys.len() < KEYS_MAX && self.name_bytes + name.1.len() <= NAME_BYTES_MAX {
+            self.name_bytes += name.1.len();
             self.order.insert((at_ms, name.clone()));
             self.keys.insert(name, at_ms);
         }
@@ -90,6 +100,7 @@ impl Expiries {
 
     fn remove(&mut self, name: &Name) {
         if let Some(at_ms) = self.keys.remove(name) {
+            self.name_bytes -= name.1.len();
             self.order.remove(&(at_ms, name.clone()));
         }
     }

@@ -8,9 +8,11 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 
 use super::address::Address;
+use super::error::TOO_MANY_CLIENTS;
 use crate::config::RedisConfig;
-use crate::env::{Connection, Environment, Listener};
+use crate::env::{Connection, Endpoints, Environment, Listener};
 use crate::security::NodeTls;
+use crate::transport::{EvictingSlots, Slot};
 
 /// How long to wait after a failed accept (for example: out of file descriptors).
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
@@ -27,14 +29,17 @@ pub struct RedisListener {
     tls: Option<NodeTls>,
     slots: Arc<Semaphore>,
     rejection_slots: Arc<Semaphore>,
+    /// The share of `slots` that connections may occupy before their login. `None` if there are no passwords.
+    anonymous_slots: Option<Arc<EvictingSlots>>,
 }
 
 /// An accepted connection before its TLS handshake.
 pub(super) struct Incoming {
     stream: Box<dyn Connection>,
-    local_address: String,
+    endpoints: Endpoints,
     tls: Option<NodeTls>,
     slot: OwnedSemaphorePermit,
+    anonymous_slots: Option<Arc<EvictingSlots>>,
 }
 
 /// A connection that is ready for commands.
@@ -42,6 +47,10 @@ pub(super) struct Established {
     pub(super) stream: Box<dyn Connection>,
     /// This node's address as the client knows it.
     pub(super) address: Address,
+    /// The client's address.
+    pub(super) peer: String,
+    /// Held until the client logs in.
+    pub(super) anonymous: Option<Slot>,
     /// Counts against the connection limit until it is dropped.
     pub(super) _slot: OwnedSemaphorePermit,
 }
@@ -55,7 +64,10 @@ impl RedisListener {
             env: env.clone(),
             tls: config.tls.then(|| tls.clone()),
             slots: Arc::new(Semaphore::new(config.connections_max)),
-            rejection_slots: Arc::new(Semaphore::new(REJECTIONS_MAX)),
+            rejection_slots: Arc::new(Semaphore::new((config.connections_max / 8).clamp(8, REJECTIONS_MAX))),
+            anonymous_slots: config
+                .has_password()
+                .then(|| EvictingSlots::new((config.connections_max / 2).max(16))),
         }
     }
 
@@ -70,12 +82,17 @@ impl RedisListener {
                 }
             }
         };
-        let incoming =
-            |slot| Incoming { stream, local_address: endpoints.local, tls: self.tls.clone(), slot };
+        let incoming = |slot, anonymous_slots| Incoming {
+            stream,
+            endpoints,
+            tls: self.tls.clone(),
+            slot,
+            anonymous_slots,
+        };
         if let Ok(slot) = self.slots.clone().try_acquire_owned() {
-            return Some(incoming(slot));
+            return Some(incoming(slot, self.anonymous_slots.clone()));
         }
-        let rejection = incoming(self.rejection_slots.clone().try_acquire_owned().ok()?).reject();
+        let rejection = incoming(self.rejection_slots.clone().try_acquire_owned().ok()?, None).reject();
         let rejection = async { _ = tokio::time::timeout(REJECTION_TIMEOUT, rejection).await };
         self.env.spawn.spawn("redis.rejection", Box::pin(rejection));
         None
@@ -85,11 +102,19 @@ impl RedisListener {
 impl Incoming {
     /// Completes the TLS handshake, if there is one.
     pub(super) async fn establish(self) -> Option<Established> {
-        let Self { stream, local_address, tls, slot } = self;
-        let mut address = Address::parse(&local_address)?;
-        let Some(tls) = tls else { return Some(Established { stream, address, _slot: slot }) };
+        let Self { stream, endpoints: Endpoints { peer, local }, tls, slot, anonymous_slots } = self;
+        let mut address = Address::parse(&local)?;
+        let anonymous = match anonymous_slots {
+            Some(slots) => Some(slots.acquire().await),
+            None => None,
+        };
+        let Some(tls) = tls else {
+            return Some(Established { stream, address, peer, anonymous, _slot: slot });
+        };
         let handshake = TlsAcceptor::from(tls.server_for_anyone()).accept(stream);
-        let stream = tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await.ok()?;
+        let evicted = anonymous.as_ref().map(|slot| slot.evicted.clone()).unwrap_or_default();
+        let stream =
+            evicted.run_until_cancelled(tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake)).await?.ok()?;
         let stream = stream
             .inspect_err(|error| tracing::debug!(%error, "a Redis client's TLS handshake failed"))
             .ok()?;
@@ -97,12 +122,12 @@ impl Incoming {
         if let Some(name) = stream.get_ref().1.server_name() {
             name.clone_into(&mut address.host);
         }
-        Some(Established { stream: Box::new(stream), address, _slot: slot })
+        Some(Established { stream: Box::new(stream), address, peer, anonymous, _slot: slot })
     }
 
     async fn reject(self) -> Option<()> {
         let Established { mut stream, _slot, .. } = self.establish().await?;
-        stream.write_all(b"-ERR max number of clients reached\r\n").await.ok()?;
+        stream.write_all(format!("-{TOO_MANY_CLIENTS}\r\n").as_bytes()).await.ok()?;
         stream.shutdown().await.ok()?;
         // Closing with unread input would reset the connection, and the client could lose the error.
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.ok().map(drop)

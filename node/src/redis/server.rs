@@ -1,6 +1,5 @@
 //! The Redis server of a running node: its shared state, its connections and its background tasks.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,14 +13,16 @@ use super::commands::COMMANDS;
 use super::connection::Connection;
 use super::discards::DiscardLog;
 use super::events::Events;
-use super::listener::{Established, Incoming, RedisListener};
+use super::listener::{Incoming, RedisListener};
 use super::protocol::Limits;
 use super::rules::Rules;
-use super::script::Scripts;
+use super::script::{Scripts, Slots};
 use super::stats::Stats;
 use crate::config::RedisConfig;
 use crate::env::Environment;
+use crate::security::Passwords;
 use crate::service::keys::Keys;
+use crate::transport::ClientBuffers;
 
 /// How often the server checks whether the node has stopped being ready.
 const READINESS_INTERVAL: Duration = Duration::from_millis(100);
@@ -38,10 +39,10 @@ pub struct RedisParts<'a> {
     pub env: Environment,
     /// The settings.
     pub config: &'a RedisConfig,
-    /// The password, if clients need one.
-    pub password: Option<String>,
-    /// Users with passwords of their own.
-    pub users: BTreeMap<String, String>,
+    /// By user; the common password has the empty name. Without any, clients need none.
+    pub passwords: Arc<Passwords>,
+    /// The memory budget of all client connections.
+    pub buffers: Arc<ClientBuffers>,
 }
 
 /// Answers Redis clients.
@@ -54,7 +55,7 @@ impl RedisServer {
     /// Creates the state that all connections share.
     #[must_use]
     pub fn new(parts: RedisParts<'_>) -> Self {
-        let RedisParts { keys, env, config, password, users } = parts;
+        let RedisParts { keys, env, config, passwords, buffers } = parts;
         keys.counters().redis().register_commands(COMMANDS.iter().map(|command| command.name));
         let channels = Arc::new(Channels::new(keys.replication().clone()));
         let namespace = |database| match database {
@@ -71,9 +72,11 @@ impl RedisServer {
             events: Events::new(channels.clone()),
             channels,
             scripts: Scripts::default(),
-            password,
-            users,
+            script_slots: Slots::default(),
+            passwords,
+            buffers,
             limits: COMMAND,
+            http_requests: 0.into(),
             config: config.clone(),
             stats: Stats::new(env.clock.monotonic()),
         };
@@ -104,7 +107,7 @@ impl RedisServer {
                 _ = readiness_checks.tick() => None,
                 incoming = listener.accept() => {
                     if incoming.is_none() {
-                        self.report_rejection();
+                        self.shared.report_rejection("");
                     }
                     incoming
                 }
@@ -127,20 +130,12 @@ impl RedisServer {
         let serve = async move {
             let counters = shared.keys.counters().redis();
             counters.connection_opened();
-            if let Some(Established { stream, address, _slot }) = incoming.establish().await {
-                Connection::new(shared.clone(), id, address).serve(stream, disconnect).await;
+            if let Some(established) = incoming.establish().await {
+                Connection::serve(shared.clone(), id, established, disconnect).await;
             }
             counters.connection_closed();
         };
         self.env.spawn.spawn("redis.connection", Box::pin(serve));
-    }
-
-    fn report_rejection(&self) {
-        let total = self.shared.keys.counters().redis().connection_rejected();
-        // Clients retry in a tight loop, which must not flood the log.
-        if total.is_power_of_two() {
-            tracing::warn!(total, "rejected a Redis client: redis.connections_max is reached");
-        }
     }
 }
 
@@ -149,7 +144,7 @@ async fn receive_broadcasts(shared: Arc<Shared>) {
     let mut broadcasts = shared.keys.replication().broadcasts();
     loop {
         match broadcasts.recv().await {
-            Ok(broadcast) => shared.channels.hear(broadcast),
+            Ok(queued) => shared.channels.hear(queued.broadcast, &shared.namespaces),
             // Pub/sub delivers at most once, so missed messages stay lost.
             Err(RecvError::Lagged(_)) => {}
             Err(RecvError::Closed) => return,

@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sojourn_proto::replication::v1 as pb;
-use tokio::sync::{broadcast, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
 
 use super::driver::{Replication, Shared};
 use crate::session::ReplicaId;
 
 /// Messages that wait to be sent, and those that a reader of them has yet to take. Further ones are lost.
 const WAITING_MAX: usize = 4_096;
+/// The same limit in bytes, for each direction.
+const WAITING_BYTES_MAX: usize = 32 << 20;
 /// Messages in one call.
 const BATCH_MAX: usize = 256;
 /// How long a node may take for one call. The next one waits for it, so that messages stay in their order.
@@ -22,6 +24,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 pub enum Broadcast {
     /// A message on a channel.
     Message {
+        /// Whose grants apply. Empty if a node of an earlier release has sent it.
+        namespace: String,
         /// The name of the channel.
         channel: Bytes,
         /// The message.
@@ -36,55 +40,84 @@ impl Broadcast {
     pub const BYTES_MAX: usize = 4_000_000;
 }
 
+/// A broadcast that counts against the size of its queue until it is dropped.
+#[derive(Clone)]
+pub struct Queued {
+    /// The broadcast.
+    pub broadcast: Broadcast,
+    _bytes: Arc<OwnedSemaphorePermit>,
+}
+
+impl Queued {
+    fn new(broadcast: Broadcast, room: &Arc<Semaphore>) -> Option<Self> {
+        let bytes = match &broadcast {
+            Broadcast::Message { channel, message, .. } => {
+                u32::try_from(channel.len() + message.len()).ok()?
+            }
+            Broadcast::Listening => 0,
+        };
+        Some(Self { broadcast, _bytes: Arc::new(room.clone().try_acquire_many_owned(bytes).ok()?) })
+    }
+}
+
 /// Messages on their way out and in.
 pub(super) struct Broadcasts {
-    outgoing: mpsc::Sender<Broadcast>,
-    incoming: broadcast::Sender<Broadcast>,
+    outgoing: mpsc::Sender<Queued>,
+    outgoing_room: Arc<Semaphore>,
+    incoming: broadcast::Sender<Queued>,
+    incoming_room: Arc<Semaphore>,
 }
 
 impl Broadcasts {
     /// With what [`Shared::send_broadcasts`] is to send.
-    pub(super) fn new() -> (Self, mpsc::Receiver<Broadcast>) {
+    pub(super) fn new() -> (Self, mpsc::Receiver<Queued>) {
         let (outgoing, waiting) = mpsc::channel(WAITING_MAX);
-        (Self { outgoing, incoming: broadcast::Sender::new(WAITING_MAX) }, waiting)
+        let room = || Arc::new(Semaphore::new(WAITING_BYTES_MAX));
+        let incoming = broadcast::Sender::new(WAITING_MAX);
+        (Self { outgoing, outgoing_room: room(), incoming, incoming_room: room() }, waiting)
     }
 
     /// Takes what another node has sent.
     pub(super) fn take(&self, request: pb::BroadcastRequest) {
-        let messages = request.messages.into_iter();
         let messages =
-            messages.map(|pb::ChannelMessage { channel, message }| Broadcast::Message { channel, message });
-        let listening = request.is_listening.then_some(Broadcast::Listening);
-        // An error means that nobody reads them here.
-        messages.chain(listening).for_each(|broadcast| drop(self.incoming.send(broadcast)));
+            request.messages.into_iter().map(|pb::ChannelMessage { channel, message, namespace }| {
+                Broadcast::Message { namespace, channel, message }
+            });
+        let broadcasts = messages.chain(request.is_listening.then_some(Broadcast::Listening));
+        for queued in broadcasts.filter_map(|broadcast| Queued::new(broadcast, &self.incoming_room)) {
+            // An error means that nobody reads them here.
+            drop(self.incoming.send(queued));
+        }
     }
 }
 
 impl Replication {
     /// Tells all nodes that are linked, in order. While too much waits it is lost.
     pub fn broadcast(&self, broadcast: Broadcast) {
-        if self.shared.broadcasts.outgoing.try_send(broadcast).is_err() {
+        let Broadcasts { outgoing, outgoing_room, .. } = &self.shared.broadcasts;
+        if Queued::new(broadcast, outgoing_room).is_none_or(|queued| outgoing.try_send(queued).is_err()) {
             tracing::debug!("a message to other nodes is lost: too many wait");
         }
     }
 
     /// Follows what other nodes tell.
     #[must_use]
-    pub fn broadcasts(&self) -> broadcast::Receiver<Broadcast> {
+    pub fn broadcasts(&self) -> broadcast::Receiver<Queued> {
         self.shared.broadcasts.incoming.subscribe()
     }
 }
 
 impl Shared {
     /// Sends what waits until replication ends.
-    pub(super) async fn send_broadcasts(self: Arc<Self>, mut waiting: mpsc::Receiver<Broadcast>) {
+    pub(super) async fn send_broadcasts(self: Arc<Self>, mut waiting: mpsc::Receiver<Queued>) {
         let mut batch = Vec::new();
         while self.stopping.run_until_cancelled(waiting.recv_many(&mut batch, BATCH_MAX)).await.is_some() {
-            for mut request in into_requests(batch.drain(..)) {
+            for mut request in into_requests(batch.iter().map(|queued| queued.broadcast.clone())) {
                 request.caller = Some(self.caller());
                 let calls = self.connected().into_iter().map(|peer| self.tell(peer, request.clone()));
                 futures::future::join_all(calls).await;
             }
+            batch.clear();
         }
     }
 
@@ -105,7 +138,7 @@ fn into_requests(broadcasts: impl Iterator<Item = Broadcast>) -> Vec<pb::Broadca
     let mut request = pb::BroadcastRequest::default();
     let mut request_bytes = 0;
     for broadcast in broadcasts {
-        let Broadcast::Message { channel, message } = broadcast else {
+        let Broadcast::Message { namespace, channel, message } = broadcast else {
             request.is_listening = true;
             continue;
         };
@@ -115,7 +148,7 @@ fn into_requests(broadcasts: impl Iterator<Item = Broadcast>) -> Vec<pb::Broadca
             request_bytes = 0;
         }
         request_bytes += bytes;
-        request.messages.push(pb::ChannelMessage { channel, message });
+        request.messages.push(pb::ChannelMessage { channel, message, namespace });
     }
     requests.push(request);
     requests
@@ -131,8 +164,11 @@ mod tests {
     fn requests_fit_the_smallest_message_size_of_a_link_and_keep_the_order() {
         let small = vec![Broadcast::BYTES_MAX / BATCH_MAX; BATCH_MAX];
         let sizes = [&[1, Broadcast::BYTES_MAX], &small[..], &[3 << 20, 2 << 20, 2]].concat();
-        let message =
-            |size: &usize| Broadcast::Message { channel: Bytes::new(), message: vec![0; *size].into() };
+        let message = |size: &usize| Broadcast::Message {
+            namespace: "n".repeat(64),
+            channel: Bytes::new(),
+            message: vec![0; *size].into(),
+        };
         let requests = into_requests(sizes.iter().map(message));
         assert_eq!(requests.len(), 5);
         assert!(requests.iter().all(|request| request.encoded_len() < 4 << 20));

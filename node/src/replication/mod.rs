@@ -32,7 +32,7 @@ mod varint;
 pub mod vectors;
 
 pub use acks::{AckShortfall, Acks};
-pub use broadcast::Broadcast;
+pub use broadcast::{Broadcast, Queued};
 pub use config::{ReplicationConfig, ReplicationConfigError};
 pub use consistency::Consistency;
 pub use core::{Company, Handover, PeerState};

@@ -6,7 +6,6 @@ pub mod identity;
 pub mod keys;
 mod own_certificate;
 mod password;
-mod renewal;
 pub mod tls;
 mod trust;
 
@@ -14,6 +13,5 @@ pub use fingerprint::KeyFingerprint;
 pub use id_keys::IdKeys;
 pub use identity::{IdentityError, PeerIdentity};
 pub use keys::ClusterKey;
-pub use password::{password_in, read_password};
-pub use renewal::{Renewal, WARNING_DAYS};
-pub use tls::{NodeTls, TlsError, TlsFiles};
+pub use password::{PasswordFile, Passwords, password_in};
+pub use tls::{NodeTls, TlsError, TlsFiles, WARNING_DAYS};

@@ -21,7 +21,10 @@ use super::own_certificate;
 use super::trust::{ClientVerifier, Trust, is_signed_by_any};
 use crate::env::Clock;
 
-pub(super) const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+
+/// A node warns of its certificate's expiry this many days ahead.
+pub const WARNING_DAYS: u64 = 30;
 
 /// Where a node's TLS material is.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

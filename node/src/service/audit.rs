@@ -27,6 +27,7 @@ impl Service {
         timeout: Option<Duration>,
         work: impl FnOnce(Deadline) -> Work,
     ) -> Result<T, Failure> {
+        let _in_flight = permit.caller().enter()?;
         Self::audited(permit, self.coordinator.admitted(timeout, work)).await
     }
 
@@ -43,7 +44,7 @@ impl Service {
         Self::audited(permit, opened).await
     }
 
-    async fn audited<T>(
+    pub(crate) async fn audited<T>(
         permit: &Permit<'_>,
         work: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {

@@ -38,8 +38,17 @@ impl<'a> Permit<'a> {
     }
 
     /// Admits a request that names no namespace and needs no role. The permit opens no operation that needs one.
-    pub(crate) fn without_role(caller: &'a Caller, method: &'static str) -> Self {
-        Self { caller: Cow::Borrowed(caller), method, namespace: Cow::Borrowed(""), role: None }
+    pub(crate) fn without_role(caller: &'a Caller, method: &'static str) -> Result<Self, Failure> {
+        caller.throttle()?;
+        Ok(Self { caller: Cow::Borrowed(caller), method, namespace: Cow::Borrowed(""), role: None })
+    }
+
+    /// Completes with the denial once the grant behind this permit is removed. Streams end then.
+    pub(crate) async fn revoked(self) -> Failure {
+        match self.role {
+            Some(role) => self.caller.until_denied(self.method, role, &self.namespace).await,
+            None => std::future::pending().await,
+        }
     }
 
     /// The same permit for a request that outlives the buffer that it arrived in.

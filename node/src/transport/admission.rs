@@ -2,6 +2,7 @@
 
 use futures::future::BoxFuture;
 
+use super::buffers::Account;
 use crate::security::PeerIdentity;
 use crate::status::Failure;
 
@@ -25,7 +26,13 @@ pub trait Admission: Send + Sync + 'static {
         None
     }
 
-    /// Completes when a caller is removed that is not yet.
+    /// The account for the buffers of a new connection; `None` if they have no limit.
+    fn open_account(&self, caller: &PeerIdentity) -> Option<Account> {
+        let _ = caller;
+        None
+    }
+
+    /// Completes when a node is removed, or a client loses its last grant. Its connections are then closed.
     fn removed(&self, caller: &PeerIdentity) -> BoxFuture<'static, ()>;
 }
 

@@ -4,13 +4,14 @@ use std::future::{Ready, ready};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use futures::future::Either;
+use futures::future::{BoxFuture, Either};
 use tonic::body::Body;
 use tonic::codegen::http::{Request, Response};
 use tower::{Layer, Service};
 
 use super::admission::Admission;
 use super::incoming::PeerConnection;
+use super::metering::StreamMeter;
 use super::refusal::refuse;
 use crate::env::Spawn;
 use crate::security::PeerIdentity;
@@ -45,11 +46,12 @@ impl<S> Layer<S> for GuardLayer {
 
 impl<S> Service<Request<Body>> for Guard<S>
 where
-    S: Service<Request<Body>, Response = Response<Body>>,
+    S: Service<Request<Body>, Response = Response<Body>, Future: Send + 'static, Error: Send + 'static>,
 {
     type Response = Response<Body>;
     type Error = S::Error;
-    type Future = Either<Ready<Result<Response<Body>, S::Error>>, S::Future>;
+    type Future =
+        Either<Ready<Result<Response<Body>, S::Error>>, BoxFuture<'static, Result<Response<Body>, S::Error>>>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
         self.inner.poll_ready(cx)
@@ -59,8 +61,17 @@ where
         let connection = request.extensions().get::<PeerConnection>();
         match admit(connection, request.uri().path(), &*self.admission) {
             Ok(identity) => {
+                let account = connection.and_then(|connection| connection.account.clone());
+                let meter = account.map(|account| StreamMeter::attach(account, &mut request));
                 request.extensions_mut().insert(identity);
-                Either::Right(self.inner.call(request))
+                let response = self.inner.call(request);
+                Either::Right(Box::pin(async move {
+                    let response = response.await?;
+                    Ok(match meter {
+                        Some(meter) => meter.measure(response).await,
+                        None => response,
+                    })
+                }))
             }
             Err(failure) => Either::Left(ready(Ok(refuse(request.into_body(), failure, &*self.spawn)))),
         }

@@ -12,9 +12,11 @@ use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 
 use super::admission::Admission;
+use super::buffers::Account;
 use super::closable::Closable;
 use super::limits::TransportLimits;
 use super::room::{Place, Room};
+use super::slots::EvictingSlots;
 use crate::env::{Connection, Endpoints, Environment, Listener};
 use crate::security::{IdentityError, NodeTls, PeerIdentity};
 
@@ -22,10 +24,11 @@ use crate::security::{IdentityError, NodeTls, PeerIdentity};
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
 /// What is known of a connection: the caller, or why its certificate was not accepted.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct PeerConnection {
     /// The verified caller; calls of an error are answered with UNAUTHENTICATED.
     pub identity: Result<PeerIdentity, Arc<IdentityError>>,
+    pub(super) account: Option<Account>,
 }
 
 /// One accepted connection. It is closed when its peer loses the right to it.
@@ -50,11 +53,11 @@ pub(super) fn accept(
     let room = Arc::new(Room::new(limits, env.clock.clone()));
     let timeout = Duration::from_millis(limits.handshake_timeout_ms);
     let spawn = env.spawn.clone();
+    let handshakes = EvictingSlots::new(limits.handshakes_max());
     env.spawn.spawn(
         "transport.accept",
         Box::pin(async move {
             loop {
-                let Some(shaking) = room.of_handshake().await else { return };
                 let (connection, Endpoints { peer: from, .. }) = tokio::select! {
                     () = sender.closed() => return,
                     accepted = listener.accept() => match accepted {
@@ -68,11 +71,13 @@ pub(super) fn accept(
                 };
                 let (tls, sender, admission) = (tls.clone(), sender.clone(), admission.clone());
                 let room = room.clone();
+                let shaking = handshakes.acquire().await;
                 let handshake = async move {
                     let shaken = handshake(connection, &tls, &from, &*admission, &room);
-                    let shaken = tokio::time::timeout(timeout, shaken).await;
+                    let shaken =
+                        shaking.evicted.run_until_cancelled(tokio::time::timeout(timeout, shaken)).await;
                     drop(shaking);
-                    if let Ok(Some(accepted)) = shaken {
+                    if let Some(Ok(Some(accepted))) = shaken {
                         // The receiver is gone only at shutdown.
                         let _ = sender.send(Ok(accepted)).await;
                     }
@@ -117,8 +122,11 @@ async fn handshake(
     let place = room.of_caller(&identity, most)?;
     let mut reasons_to_close = vec![tls.follow_trust(chain)?];
     reasons_to_close.extend(identity.as_ref().ok().map(|peer| admission.removed(peer)));
+    let account = identity.as_ref().ok().and_then(|peer| admission.open_account(peer));
+    reasons_to_close
+        .extend(account.as_ref().map(|account| account.evicted().clone().cancelled_owned().boxed()));
     let close = select_all(reasons_to_close).map(drop).boxed();
-    Some(Closable::new(stream, close, (PeerConnection { identity }, place)))
+    Some(Closable::new(stream, close, (PeerConnection { identity, account }, place)))
 }
 
 fn has_hung_up(error: &io::Error) -> bool {

@@ -11,6 +11,8 @@ pub struct TransportLimits {
     /// Connections of clients at the same time; further ones are closed. Nodes and operators have room of
     /// their own.
     pub connections_max: usize,
+    /// Memory for the requests and responses of all gRPC and Redis clients, in bytes. One connection may use half.
+    pub client_buffer_bytes_max: usize,
     /// Clients with room of their own, by the names in their certificates.
     pub operators: Vec<String>,
     /// How long a TLS handshake may take, in milliseconds.
@@ -43,6 +45,7 @@ impl Default for TransportLimits {
     fn default() -> Self {
         Self {
             connections_max: 10_000,
+            client_buffer_bytes_max: 256 << 20,
             operators: vec!["operator".to_owned()],
             handshake_timeout_ms: 10_000,
             connect_timeout_ms: 5_000,
@@ -61,6 +64,11 @@ impl Default for TransportLimits {
 }
 
 impl TransportLimits {
+    /// Connections whose peer is not known yet.
+    pub(super) fn handshakes_max(&self) -> usize {
+        (self.connections_max / 8).clamp(16, 1_024)
+    }
+
     /// Refuses what cannot work.
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -85,6 +93,7 @@ impl TransportLimits {
         }
         let sizes = [
             ("connections_max", self.connections_max, 1, 1 << 20),
+            ("client_buffer_bytes_max", self.client_buffer_bytes_max, 32 << 20, usize::MAX >> 1),
             ("message_bytes_max", self.message_bytes_max, 1 << 10, 64 << 20),
             ("pending_resets_max", self.pending_resets_max, 1, 1 << 16),
         ];

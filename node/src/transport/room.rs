@@ -11,9 +11,6 @@ use super::limits::TransportLimits;
 use crate::env::Clock;
 use crate::security::{IdentityError, PeerIdentity};
 
-/// Connections whose caller is not known yet. Further ones wait in the backlog.
-const HANDSHAKES_MAX: usize = 1_024;
-
 /// Connections of nodes and operators together: several of each node of the largest cluster.
 const RESERVED_MAX: usize = 4_096;
 
@@ -22,7 +19,6 @@ const TELL_EVERY: Duration = Duration::from_secs(60);
 
 /// The connections of one node.
 pub(super) struct Room {
-    handshakes: Arc<Semaphore>,
     clients: Arc<Semaphore>,
     reserved: Arc<Semaphore>,
     /// How many connections each client has.
@@ -60,7 +56,6 @@ struct Refusals {
 impl Room {
     pub(super) fn new(limits: &TransportLimits, clock: Arc<dyn Clock>) -> Self {
         Self {
-            handshakes: Arc::new(Semaphore::new(HANDSHAKES_MAX)),
             clients: Arc::new(Semaphore::new(limits.connections_max)),
             reserved: Arc::new(Semaphore::new(RESERVED_MAX)),
             of_clients: Arc::default(),
@@ -68,11 +63,6 @@ impl Room {
             clock,
             refusals: Mutex::default(),
         }
-    }
-
-    /// Waits for room for one more caller that is not known yet.
-    pub(super) async fn of_handshake(&self) -> Option<OwnedSemaphorePermit> {
-        self.handshakes.clone().acquire_owned().await.ok()
     }
 
     /// Room for as long as a caller is connected; none if there are too many of its kind, or more than `most` of its own.

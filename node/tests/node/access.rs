@@ -40,7 +40,7 @@ const GRANTS: &str = "
 
 /// Messages as they are sent.
 #[derive(Default)]
-struct Raw;
+pub(crate) struct Raw;
 
 impl Codec for Raw {
     type Encode = Vec<u8>;
@@ -77,16 +77,16 @@ impl Decoder for Raw {
 }
 
 /// Calls a method for a namespace, which is the first field of all requests that have one.
-async fn call(channel: &Channel, path: &'static str, namespace: &str) -> Result<(), Status> {
+pub(crate) async fn call(channel: &Channel, path: &str, namespace: &str) -> Result<(), Status> {
     let mut grpc = Grpc::new(channel.clone());
     grpc.ready().await.unwrap();
     let request = pb::GetRequest { namespace: namespace.to_owned(), ..Default::default() }.encode_to_vec();
-    let path = PathAndQuery::from_static(path);
+    let path = PathAndQuery::try_from(path).unwrap();
     let mut answers = grpc.server_streaming(Request::new(request), path, Raw).await?.into_inner();
     answers.message().await.map(drop)
 }
 
-fn reason(status: &Status) -> String {
+pub(crate) fn reason(status: &Status) -> String {
     status.get_details_error_info().map(|info| info.reason).unwrap_or_default()
 }
 

@@ -21,7 +21,7 @@ fn post(address: &str, path: &str, cookie: &str, body: &str) -> (u16, String) {
 /// The first event of the stream that the page follows.
 fn event(address: &str) -> serde_json::Value {
     let mut stream = TcpStream::connect(address).unwrap();
-    write!(stream, "GET /console/events HTTP/1.1\r\nhost: x\r\n\r\n").unwrap();
+    write!(stream, "GET /console/events HTTP/1.1\r\nhost: {address}\r\n\r\n").unwrap();
     let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
     let data = lines.find_map(|line| line.strip_prefix("data: ").map(str::to_owned)).unwrap();
     serde_json::from_str(&data).unwrap()
@@ -62,8 +62,6 @@ async fn everybody_sees_the_cluster_and_only_who_logs_in_sees_sessions_and_chang
     }
     let log_in = |password: &str| post(&address, "login", "", &format!("{{\"password\":\"{password}\"}}"));
     assert_eq!(log_in("wrong").0, 401);
-    assert_eq!(log_in(PASSWORD).0, 429, "a wrong password delays the next one");
-    until("let in", || async { log_in(PASSWORD).0 == 204 }).await;
     let answer = log_in(PASSWORD).1;
     let cookie = answer.split_once("sojourn_console=").unwrap().1.split_once(';').unwrap().0;
 

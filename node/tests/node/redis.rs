@@ -52,18 +52,39 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Redis<S> {
         replies
     }
 
-    /// What comes next: its parts in order, with a space between.
+    /// Sends a command of any size without reading its reply. The node may have closed the connection.
+    pub(crate) async fn send(&mut self, parts: &[&str]) {
+        let encoded: String = parts.iter().map(|part| format!("${}\r\n{part}\r\n", part.len())).collect();
+        let _ = self.0.get_mut().write_all(format!("*{}\r\n{encoded}", parts.len()).as_bytes()).await;
+    }
+
+    /// The reply to a command; `None` if the connection is closed.
+    pub(crate) async fn call(&mut self, parts: &[&str]) -> Option<String> {
+        self.send(parts).await;
+        self.try_reply().await
+    }
+
+    /// Waits for the start of a reply, or the end of the connection.
+    pub(crate) async fn until_readable(&mut self) {
+        let _ = self.0.fill_buf().await;
+    }
+
     async fn reply(&mut self) -> String {
+        self.try_reply().await.expect("the connection is closed")
+    }
+
+    /// What comes next: its parts in order, with a space between.
+    pub(crate) async fn try_reply(&mut self) -> Option<String> {
         let (mut parts, mut left) = (Vec::new(), 1);
         while left > 0 {
             left -= 1;
             let mut head = String::new();
-            self.0.read_line(&mut head).await.unwrap();
-            let (kind, head) = head.trim_end().split_at(1);
+            self.0.read_line(&mut head).await.ok()?;
+            let (kind, head) = head.strip_suffix("\r\n")?.trim_end().split_at(1);
             match kind {
                 "$" if head != "-1" => {
                     let mut bytes = vec![0; head.parse::<usize>().unwrap() + 2];
-                    self.0.read_exact(&mut bytes).await.unwrap();
+                    self.0.read_exact(&mut bytes).await.ok()?;
                     bytes.truncate(bytes.len() - 2);
                     parts.push(String::from_utf8(bytes).unwrap());
                 }
@@ -72,7 +93,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Redis<S> {
                 _ => parts.push(head.to_owned()),
             }
         }
-        parts.join(" ")
+        Some(parts.join(" "))
     }
 
     pub(crate) async fn assert_all(&mut self, commands: &[(&str, &str)]) {

@@ -180,7 +180,8 @@ async fn large_messages_reach_other_nodes_or_are_rejected() {
     })
     .await;
     send(&mut publisher, &["PUBLISH", "c", &"x".repeat(5 << 20)]).await;
-    expect(&mut publisher, "-ERR a message and its channel name are limited to 4000000 bytes\r\n").await;
+    let error = "-ERR a message and its channel name are limited to 4000000 bytes, and the name to 65536\r\n";
+    expect(&mut publisher, error).await;
 
     let largest = "#".repeat(3_999_999);
     send(&mut publisher, &["PUBLISH", "c", &largest]).await;

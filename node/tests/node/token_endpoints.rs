@@ -13,7 +13,8 @@ use sojourn_proto::token::v1::token_service_client::TokenServiceClient;
 use crate::support::daemon::{Daemon, Running, send};
 use crate::support::nodes::{TestNode, free_address, until};
 
-const PASSWORD: &str = "correct horse battery";
+/// With characters that form encoding changes.
+const PASSWORD: &str = "correct horse+battery/=";
 const GRANTS: &str = "
     [[grant]]
     client = 'shop'
@@ -27,6 +28,10 @@ const GRANTS: &str = "
     client = 'other'
     namespaces = ['bank']
     roles = ['read']
+    [[grant]]
+    client = 'any'
+    namespaces = ['s*']
+    roles = ['app']
 ";
 
 /// The status, and the answer if it is JSON.
@@ -53,7 +58,7 @@ fn node_with_endpoints(address: &str, dir: &Path) -> (Daemon, Running) {
     let (password, grants) = (file("password", &format!("{PASSWORD}\n")), file("grants.toml", GRANTS));
     let daemon = Daemon::new(&format!(
         "[api]\nhealth_listen = '{address}'\ntoken_algorithm = 'ES256'\nmetrics_need_login = true\n\
-         token_clients = {{ gateway = '{password}', other = '{password}', shop = '{password}' }}\n[access]\ngrants_file = '{grants}'\n"
+         token_clients = {{ gateway = '{password}', other = '{password}', any = '{password}', shop = '{password}' }}\n[access]\ngrants_file = '{grants}'\n"
     ));
     let running = Running(daemon.command().stderr(Stdio::null()).spawn().unwrap());
     (daemon, running)
@@ -109,10 +114,11 @@ async fn a_token_that_is_revoked_over_http_ends_with_its_session() {
     let revoke = |client, form: &str| post(&address, "/revoke", (client, PASSWORD), form);
     let is_active = |token: &str| introspect(&address, "gateway", PASSWORD, token).1["active"] == json!(true);
 
-    for by_id in [false, true] {
+    for form in ["token=ACCESS", "token=ID&namespace=shop", "token=ID&token_type_hint=refresh_token"] {
         let (id, token) = minted(&daemon, &node).await;
         until("told", async || is_active(&token)).await;
-        let form = if by_id { format!("token={id}&namespace=shop") } else { format!("token={token}") };
+        let form =
+            if form.contains("ACCESS") { form.replace("ACCESS", &token) } else { form.replace("ID", &id) };
         let refused = (400, json!({ "error": "unauthorized_client" }));
         assert_eq!(revoke("gateway", &form), refused, "it may only read");
         assert_eq!(revoke("other", &form), refused, "it is none of its business");
@@ -144,4 +150,49 @@ async fn metrics_are_for_operators_where_they_need_a_login() {
     };
     until("told", async || status("shop", PASSWORD) == "200").await;
     assert_eq!([get(""), status("shop", "another"), status("gateway", PASSWORD)], ["401", "401", "403"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revoking_a_refresh_token_succeeds_only_if_its_session_cannot_live_on() {
+    let address = free_address();
+    let dir = tempfile::tempdir().unwrap();
+    let (daemon, _running) = node_with_endpoints(&address, dir.path());
+    let node = daemon.world.attach(0).await;
+    let id = node.log_in("ada").await;
+    // This client's namespaces are a pattern, so the node cannot be sure that it has searched them all.
+    let revoke = |form: &str| post(&address, "/revoke", ("any", PASSWORD), form);
+    assert_eq!(revoke(&format!("token={id}")).0, 200);
+    assert!(node.get(&id).await.is_err());
+    assert_eq!(revoke("token=unknown").1["error"], "unsupported_token_type");
+    assert_eq!(revoke("token=unknown&namespace=shop").0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn introspection_follows_the_oauth_standards() {
+    const ENCODED: &str = "correct+horse%2Bbattery%2F%3D";
+    let address = free_address();
+    let dir = tempfile::tempdir().unwrap();
+    let (daemon, _running) = node_with_endpoints(&address, dir.path());
+    let node = daemon.world.attach(0).await;
+    let (session_id, bearer) = minted(&daemon, &node).await;
+    let created_s = node.get(&session_id).await.unwrap().created_at_ms / 1_000;
+    let key_thumbprint = "A".repeat(43);
+    let mint = MintRequest {
+        namespace: "shop".into(),
+        session_id,
+        audience: "orders".into(),
+        key_thumbprint,
+        ..Default::default()
+    };
+    let bound =
+        TokenServiceClient::new(node.channel.clone()).mint(mint).await.unwrap().into_inner().access_token;
+    for (token, token_type) in [(&bearer, "Bearer"), (&bound, "DPoP")] {
+        let (_, claims) = introspect(&address, "gateway", ENCODED, token);
+        assert_eq!(claims["token_type"], token_type);
+        // The login has no `auth_time_ms`.
+        assert!(claims["auth_time"].as_u64().unwrap().abs_diff(created_s) < 30, "{claims}");
+    }
+    let head = "POST /introspect HTTP/1.1\r\ncontent-type: application/x-www-form-urlencoded\r\n";
+    let in_body = send(&address, head, &format!("token={bearer}&client_id=gateway&client_secret={ENCODED}"));
+    assert!(in_body.unwrap().contains("\"active\":true"));
 }

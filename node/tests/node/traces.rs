@@ -12,9 +12,11 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use parking_lot::Mutex;
 use sojourn_proto::session::v1 as pb;
+use tonic::transport::{Identity, Server, ServerTlsConfig};
 use tonic::{Request, Response, Status};
 
-use crate::support::daemon::{Running, command};
+use crate::support::Authority;
+use crate::support::daemon::{Daemon, Running, command};
 use crate::support::nodes::{World, free_address, settled, until};
 
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
@@ -62,7 +64,7 @@ impl TraceService for Collector {
 async fn one_trace_leads_from_a_call_over_the_node_that_answers_it_to_another_region() {
     let (address, collector) = (free_address(), Collector::default());
     let service = TraceServiceServer::new(collector.clone());
-    tokio::spawn(tonic::transport::Server::builder().add_service(service).serve(address.parse().unwrap()));
+    tokio::spawn(Server::builder().add_service(service).serve(address.parse().unwrap()));
     // With one replica a region, one of the two nodes in eu passes a call on to the other.
     let world = World::new(&[("eu", "eu-1"), ("eu", "eu-2"), ("us", "us-1")]);
     let more = format!(
@@ -121,4 +123,37 @@ async fn one_trace_leads_from_a_call_over_the_node_that_answers_it_to_another_re
         collector.0.lock().iter().all(|span| span.name != "create"),
         "no call is traced that nobody asked for"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn traces_reach_an_https_collector_through_the_system_roots_or_a_ca_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let files = Authority::new(dir.path()).issue("collector", &[]);
+    let identity =
+        Identity::from_pem(std::fs::read(&files.cert_file).unwrap(), std::fs::read(&files.key_file).unwrap());
+    for uses_system_roots in [true, false] {
+        let address = free_address();
+        let collector = Collector::default();
+        let mut server =
+            Server::builder().tls_config(ServerTlsConfig::new().identity(identity.clone())).unwrap();
+        tokio::spawn(
+            server.add_service(TraceServiceServer::new(collector.clone())).serve(address.parse().unwrap()),
+        );
+        let ca_file = if uses_system_roots { std::path::Path::new("") } else { &files.ca_file };
+        let daemon = Daemon::new(&format!(
+            "[telemetry]\ntrace_endpoint = 'https://{address}'\ntrace_ratio = 1.0\ntrace_ca_file = '{}'\n",
+            ca_file.display()
+        ));
+        let mut command = daemon.command();
+        command
+            .env("OTEL_BSP_SCHEDULE_DELAY", "50")
+            .envs(uses_system_roots.then_some(("SSL_CERT_FILE", &files.ca_file)));
+        let _running = Running(command.stderr(Stdio::null()).spawn().unwrap());
+        let node = daemon.world.attach(0).await;
+        until("a span has arrived", async || {
+            node.create().await;
+            !collector.0.lock().is_empty()
+        })
+        .await;
+    }
 }

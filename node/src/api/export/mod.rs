@@ -17,7 +17,7 @@ use tonic::{Request, Response, Status};
 
 use self::give::Giver;
 use self::tag::Tagger;
-use super::access::{RequiresGrant, Seen};
+use super::access::{RequiresGrant, Seen, while_granted};
 use super::handler::Handler;
 use super::stalled::unless_stalled;
 use super::status::{Failure, Reason};
@@ -98,7 +98,7 @@ impl ExportService for Exports {
             let chunk = giver.next().await.map_err(Failure::into_status)?;
             Ok(chunk.map(|chunk| (chunk, giver)))
         });
-        let until_stopped = chunks.take_until(self.stopping.clone().cancelled_owned());
+        let until_stopped = while_granted(chunks, permit).take_until(self.stopping.clone().cancelled_owned());
         let spawn = &*self.handler.coordinator.env.spawn;
         Ok(Response::new(Box::pin(unless_stalled(until_stopped, spawn))))
     }

@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 use self::watcher::Watcher;
-use super::access::RequiresGrant;
+use super::access::{RequiresGrant, while_granted};
 use super::handler::Handler;
 use super::keep_alive::keep_alive;
 use super::stalled::unless_stalled;
@@ -67,7 +67,8 @@ impl FeedService for Feeds {
             Ok(Some((message, watcher)))
         });
         let messages = keep_alive(messages, || Ok(pb::WatchEvents::default()));
-        let until_stopped = messages.take_until(self.stopping.clone().cancelled_owned());
+        let until_stopped =
+            while_granted(messages, permit).take_until(self.stopping.clone().cancelled_owned());
         let spawn = &*self.handler.coordinator.env.spawn;
         Ok(Response::new(Box::pin(unless_stalled(until_stopped, spawn))))
     }

@@ -26,6 +26,7 @@ use crate::access::Caller;
 use crate::coordinator::{LiveRecord, ReadAnswer};
 use crate::service::Origin;
 use crate::session::{DecodeError, Key};
+use crate::transport::{Charge, StreamMeter};
 
 pub(super) use service::PipelineService;
 
@@ -93,6 +94,10 @@ pub(super) struct Answers<S, R> {
     backlog: VecDeque<pb::PipelineCall>,
     under_way: FuturesUnordered<BoxFuture<'static, pb::PipelineReply>>,
     ending: Ending,
+    /// `None` on streams between nodes.
+    pub(super) meter: Option<Arc<StreamMeter>>,
+    /// Shared by the waiting requests of the current message, each of which keeps the whole message in memory.
+    message_charge: Option<Arc<Charge>>,
     replies: R,
 }
 
@@ -111,7 +116,18 @@ where
     ) -> Self {
         let (backlog, under_way) = (VecDeque::new(), FuturesUnordered::new());
         let (ending, replies) = (endings.of_stream(), R::default());
-        Self { handler, origin, caller, calls: Some(calls), backlog, under_way, ending, replies }
+        Self {
+            handler,
+            origin,
+            caller,
+            calls: Some(calls),
+            backlog,
+            under_way,
+            ending,
+            meter: None,
+            message_charge: None,
+            replies,
+        }
     }
 
     /// Takes calls from the stream while there is room; false if it has to wait for more.
@@ -119,6 +135,7 @@ where
         if !self.backlog.is_empty() {
             return Ok(true);
         }
+        self.message_charge = None;
         let Some(calls) = &mut self.calls else { return Ok(false) };
         match calls.poll_next_unpin(cx) {
             Poll::Ready(Some(message)) => {
@@ -160,8 +177,14 @@ where
         let timeout = (timeout_ms > 0).then(|| Duration::from_millis(timeout_ms.into()));
         let handler = Arc::clone(handler);
         let permit = permit.into_owned();
-        let mut running: BoxFuture<'static, pb::PipelineReply> =
-            Box::pin(async move { answer(handler.finish(&permit, pending, timeout).instrument(span).await) });
+        let retain = |meter: &Arc<StreamMeter>| {
+            self.message_charge.get_or_insert_with(|| Arc::new(meter.retain_latest_message())).clone()
+        };
+        let charge = self.meter.as_ref().map(retain);
+        let mut running: BoxFuture<'static, pb::PipelineReply> = Box::pin(async move {
+            let _charge = charge;
+            answer(handler.finish(&permit, pending, timeout).instrument(span).await)
+        });
         match running.as_mut().poll(cx) {
             Poll::Ready(reply) => Some(reply),
             Poll::Pending => {

@@ -4,7 +4,7 @@ import { byId, element } from "./dom.js";
 import { startExplain } from "./explain.js";
 import { health, showMap } from "./map.js";
 import { showNodes } from "./nodes.js";
-import { asOperator, post, startOperator } from "./operator.js";
+import { asOperator, nextLogin, post, startOperator } from "./operator.js";
 import { showRates } from "./rates.js";
 import { clock } from "./units.js";
 
@@ -56,11 +56,24 @@ function follow() {
   const events = new EventSource("/console/events");
   events.onopen = () => byId("log").replaceChildren();
   events.onmessage = (event) => show(JSON.parse(event.data));
-  events.onerror = () => {
+  events.onerror = async () => {
+    events.close();
+    if (await needsLogin()) {
+      say("warn", "! Log in to see the cluster");
+      byId("login").hidden = false;
+      await nextLogin();
+      follow();
+      return;
+    }
     say("bad", "✗ This node does not answer; trying again");
-    // A browser gives up for good if it was refused.
-    if (events.readyState === EventSource.CLOSED) setTimeout(follow, 2_000);
+    setTimeout(follow, 2_000);
   };
+}
+
+/** An EventSource does not reveal the status of its response. */
+async function needsLogin() {
+  const response = await fetch("/console/events", { method: "HEAD" }).catch(() => undefined);
+  return response?.status === 401;
 }
 
 byId("log-filter").addEventListener("submit", async (event) => {

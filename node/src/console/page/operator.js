@@ -3,6 +3,15 @@
 import { byId, element } from "./dom.js";
 
 let loggedIn = false;
+let onLogin = () => {};
+
+/** Forgets the current login, which the node has ended, and resolves at the next one. */
+export function nextLogin() {
+  setLoggedIn(false);
+  return new Promise((resolve) => {
+    onLogin = resolve;
+  });
+}
 
 /** Whether the page may change things. */
 export function isOperator() {
@@ -57,6 +66,7 @@ function logIn(then = () => {}, cancelled = () => {}) {
   const submit = async (form) => {
     await post("login", { password: form.get("password") });
     setLoggedIn(true);
+    onLogin();
     then();
   };
   open(dialog, submit, cancelled);

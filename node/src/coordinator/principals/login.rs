@@ -88,6 +88,18 @@ impl Coordinator {
         Ok(principal.await?.unwrap_or_default())
     }
 
+    /// When a session's login was added to its principal's list, if it is listed.
+    pub(crate) async fn listed_login_ms(
+        &self,
+        namespace: &str,
+        name: &str,
+        key: Key,
+        now_ms: u64,
+    ) -> Result<Option<u64>, Failure> {
+        let principal = self.load_principal(namespace, name, now_ms).await?;
+        Ok(principal.newest_first(now_ms).find(|entry| entry.key == key).map(|entry| entry.login_ms))
+    }
+
     /// Adds a login to its principal's list, and returns the principal's logouts that it has seen.
     ///
     /// # Errors

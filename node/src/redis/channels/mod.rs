@@ -1,39 +1,35 @@
-//! Messages from one client to others, at this node and at all others.
+//! Pub/sub, at this node and across all others.
+//!
+//! As in Redis, channels do not belong to a database. But each message belongs to the namespace in which it was published,
+//! and reaches only the subscribers that have a grant there.
 
 mod pattern;
+mod subscriptions;
+#[cfg(test)]
+mod tests;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::mpsc;
-use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128_with_seed};
 
-pub(super) use self::pattern::matches;
+pub(super) use self::pattern::{STEPS_MAX, matches};
+use self::subscriptions::Subscriptions;
+pub(super) use self::subscriptions::{Kind, Subscriber};
 use super::error::{Answer, error};
 use super::protocol::Reply;
 use crate::replication::{Broadcast, Replication};
 
-/// Messages that wait for one client. One that is further behind loses its connection, as with Redis.
-const MESSAGES_MAX: usize = 1_024;
-/// The name of a channel, a pattern or a message.
-const BYTES_MAX: usize = 64 << 10;
+/// The name of a channel or a pattern.
+pub(super) const NAME_BYTES_MAX: usize = 64 << 10;
 /// Channels and patterns of one client.
 const SUBSCRIPTIONS_MAX: usize = 1_024;
 
 /// The event that a key has ended by its time-out.
 pub(super) const EXPIRED: &str = "expired";
-
-/// What a client listens to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// One channel.
-    Channel,
-    /// All whose names match.
-    Pattern,
-}
 
 /// For how many looks other nodes are told messages after they have said that somebody listens there.
 const LOOKS_ELSEWHERE: u32 = 100;
@@ -43,35 +39,49 @@ const LOOKS_BETWEEN: u32 = 20;
 /// within that time is taken for the first.
 const LOOKS_EXPIRED: u32 = 9;
 
+#[derive(Clone)]
+pub(super) struct Message {
+    pub(super) namespace: String,
+    pub(super) channel: Bytes,
+    pub(super) payload: Bytes,
+}
+
+impl Message {
+    pub(super) fn bytes(&self) -> usize {
+        self.channel.len() + self.payload.len()
+    }
+
+    pub(super) fn is_within_limits(&self) -> bool {
+        self.channel.len() <= NAME_BYTES_MAX && self.bytes() <= Broadcast::BYTES_MAX
+    }
+}
+
+/// The database that the name of a key event channel contains.
+pub(super) fn database_of(channel: &[u8]) -> Option<usize> {
+    let rest = channel.strip_prefix(b"__keyevent@").or_else(|| channel.strip_prefix(b"__keyspace@"))?;
+    str::from_utf8(rest.split(|byte| *byte == b'_').next()?).ok()?.parse().ok()
+}
+
 /// Who listens to what.
 #[derive(Default)]
 pub(super) struct Channels {
-    listeners: Mutex<Listeners>,
+    subscriptions: Mutex<Subscriptions>,
     /// Whether there are any: looked at by each change of a key.
     are_heard: AtomicBool,
     /// How many more looks somebody listens at another node.
     heard_elsewhere: AtomicU32,
     looks: AtomicU32,
-    /// Expiries that were told, with the number of the look.
-    expired: Mutex<VecDeque<(u32, u128)>>,
+    expired: Mutex<RecentExpiries>,
     /// Reaches them. None where there are no others.
     others: Option<Arc<Replication>>,
 }
 
-type Clients = HashMap<i64, mpsc::Sender<Reply>>;
-
+/// Hashes of the expiry events that were delivered.
 #[derive(Default)]
-struct Listeners {
-    channels: HashMap<Bytes, Clients>,
-    patterns: HashMap<Bytes, Clients>,
-}
-
-/// A client that listens.
-pub(super) struct Subscriber {
-    id: i64,
-    sender: mpsc::WeakSender<Reply>,
-    messages: mpsc::Receiver<Reply>,
-    names: Vec<(Kind, Bytes)>,
+struct RecentExpiries {
+    /// With the number of the look.
+    in_order: VecDeque<(u32, u128)>,
+    events: BTreeSet<u128>,
 }
 
 impl Channels {
@@ -94,28 +104,32 @@ impl Channels {
         }
     }
 
-    /// Another node has told something.
-    pub(super) fn hear(&self, broadcast: Broadcast) {
-        match broadcast {
-            Broadcast::Listening => self.heard_elsewhere.store(LOOKS_ELSEWHERE, Ordering::Relaxed),
-            Broadcast::Message { channel, message } => {
-                if self.is_new(&channel, &message) {
-                    self.publish_here(&channel, &message);
-                }
-            }
+    /// Handles another node's broadcast. `namespaces` are those of the databases.
+    pub(super) fn hear(&self, broadcast: Broadcast, namespaces: &[String]) {
+        let Broadcast::Message { mut namespace, channel, message: payload } = broadcast else {
+            return self.heard_elsewhere.store(LOOKS_ELSEWHERE, Ordering::Relaxed);
+        };
+        // Nodes of earlier releases send no namespace.
+        if namespace.is_empty() {
+            namespace = namespaces.get(database_of(&channel).unwrap_or(0)).cloned().unwrap_or_default();
+        }
+        let message = Message { namespace, channel, payload };
+        if self.is_new(&message) {
+            self.subscriptions.lock().deliver(&message);
         }
     }
 
-    /// Sends a message to all that listen, and says how many of them are at this node.
-    pub(super) fn publish(&self, channel: &Bytes, message: &Bytes) -> usize {
-        if !self.is_new(channel, message) {
+    /// Sends a message to all subscribers, and returns how many of them are at this node.
+    pub(super) fn publish(&self, message: Message) -> usize {
+        if !self.is_new(&message) {
             return 0;
         }
+        let received = self.subscriptions.lock().deliver(&message);
         if self.heard_elsewhere.load(Ordering::Relaxed) > 0 {
-            let (channel, message) = (channel.clone(), message.clone());
-            self.tell_others(Broadcast::Message { channel, message });
+            let Message { namespace, channel, payload } = message;
+            self.tell_others(Broadcast::Message { namespace, channel, message: payload });
         }
-        self.publish_here(channel, message)
+        received
     }
 
     fn tell_others(&self, broadcast: Broadcast) {
@@ -125,96 +139,62 @@ impl Channels {
     }
 
     /// False for the event that a key has expired if it was told before: each node tells it that has seen the key.
-    fn is_new(&self, channel: &Bytes, message: &Bytes) -> bool {
+    fn is_new(&self, Message { namespace, channel, payload }: &Message) -> bool {
         let is_expiry = channel.starts_with(b"__keyevent@") && channel.ends_with(b":expired")
-            || channel.starts_with(b"__keyspace@") && message == EXPIRED;
+            || channel.starts_with(b"__keyspace@") && payload == EXPIRED;
         if !is_expiry {
             return true;
         }
-        let event = xxh3_128_with_seed(message, xxh3_64(channel));
-        let (look, mut expired) = (self.looks.load(Ordering::Relaxed), self.expired.lock());
-        while expired.front().is_some_and(|(at, _)| look.wrapping_sub(*at) > LOOKS_EXPIRED) {
-            expired.pop_front();
+        let event = xxh3_128_with_seed(payload, xxh3_64_with_seed(channel, xxh3_64(namespace.as_bytes())));
+        let look = self.looks.load(Ordering::Relaxed);
+        let mut expired = self.expired.lock();
+        while let Some(&(at, old)) = expired.in_order.front()
+            && look.wrapping_sub(at) > LOOKS_EXPIRED
+        {
+            expired.in_order.pop_front();
+            expired.events.remove(&old);
         }
-        let is_new = expired.iter().all(|(_, told)| *told != event);
+        let is_new = expired.events.insert(event);
         if is_new {
-            expired.push_back((look, event));
+            expired.in_order.push_back((look, event));
         }
         is_new
     }
 
-    fn publish_here(&self, channel: &Bytes, message: &Bytes) -> usize {
-        let (name, message) = (Reply::Bulk(channel.clone()), Reply::Bulk(message.clone()));
-        let mut received = 0;
-        let mut send = |clients: &mut Clients, push: Vec<Reply>| {
-            // Who is too far behind is forgotten, and notices that by its closed channel.
-            clients.retain(|_, client| client.try_send(Reply::Push(push.clone())).is_ok());
-            received += clients.len();
-        };
-        let mut listeners = self.listeners.lock();
-        if let Some(clients) = listeners.channels.get_mut(channel) {
-            send(clients, vec![Reply::bulk("message"), name.clone(), message.clone()]);
-        }
-        for (wanted, clients) in listeners.patterns.iter_mut().filter(|(wanted, _)| matches(wanted, channel))
-        {
-            let wanted = Reply::Bulk(wanted.clone());
-            send(clients, vec![Reply::bulk("pmessage"), wanted, name.clone(), message.clone()]);
-        }
-        received
+    /// How many clients at this node would receive a message.
+    pub(super) fn receivers(&self, message: &Message) -> usize {
+        self.subscriptions.lock().count_receivers(message)
     }
 
-    /// How many clients at this node would receive a message on a channel.
-    pub(super) fn receivers(&self, channel: &Bytes) -> usize {
-        let listeners = self.listeners.lock();
-        let by_pattern = listeners.patterns.iter().filter(|(wanted, _)| matches(wanted, channel));
-        by_pattern.map(|(_, clients)| clients).chain(listeners.channels.get(channel)).map(HashMap::len).sum()
+    /// How many clients listen to a channel in a namespace.
+    pub(super) fn listeners(&self, namespace: &str, channel: &Bytes) -> usize {
+        self.subscriptions.lock().count_subscribers(namespace, channel)
     }
 
-    /// How many clients listen to a channel.
-    pub(super) fn listeners(&self, channel: &Bytes) -> usize {
-        self.listeners.lock().channels.get(channel).map_or(0, HashMap::len)
+    /// How many patterns are listened to in a namespace.
+    pub(super) fn patterns(&self, namespace: &str) -> usize {
+        self.subscriptions.lock().count_patterns(namespace)
     }
 
-    /// How many patterns are listened to.
-    pub(super) fn patterns(&self) -> usize {
-        self.listeners.lock().patterns.len()
-    }
-
-    /// Has a client listen to one thing more.
+    /// Adds a subscription. `create` makes the subscriber if this is the connection's first.
     pub(super) fn subscribe(
         &self,
         subscriber: &mut Option<Subscriber>,
-        id: i64,
+        create: impl FnOnce() -> Subscriber,
         kind: Kind,
         name: &Bytes,
     ) -> Answer {
-        let count = subscriber.as_ref().map_or(0, Subscriber::count);
-        if name.len() > BYTES_MAX || count >= SUBSCRIPTIONS_MAX {
+        if name.len() > NAME_BYTES_MAX || count(subscriber) >= SUBSCRIPTIONS_MAX {
             return error(format!(
-                "ERR a client listens to at most {SUBSCRIPTIONS_MAX} channels, with names of {BYTES_MAX} bytes"
+                "ERR a client listens to at most {SUBSCRIPTIONS_MAX} channels, with names of {NAME_BYTES_MAX} bytes"
             ));
         }
-        let (sender, subscriber) = match subscriber.take() {
-            Some(held) => (held.sender.upgrade(), subscriber.insert(held)),
-            None => {
-                let (sender, messages) = mpsc::channel(MESSAGES_MAX);
-                let new = Subscriber { id, sender: sender.downgrade(), messages, names: Vec::new() };
-                (Some(sender), subscriber.insert(new))
-            }
-        };
-        let of = (kind, name.clone());
-        if let Some(sender) = sender
-            && !subscriber.names.contains(&of)
-        {
-            self.listeners.lock().of(kind).entry(name.clone()).or_default().insert(id, sender);
-            self.are_heard.store(true, Ordering::Relaxed);
-            self.tell_others(Broadcast::Listening);
-            subscriber.names.push(of);
-        }
+        self.change(|subscriptions| subscriptions.add(subscriber.get_or_insert_with(create), kind, name));
+        self.tell_others(Broadcast::Listening);
         Ok(told(
             if kind == Kind::Channel { "subscribe" } else { "psubscribe" },
             Some(name),
-            subscriber.count(),
+            count(subscriber),
         ))
     }
 
@@ -232,118 +212,37 @@ impl Channels {
         let mut replies = Vec::new();
         for name in names {
             if let Some(subscriber) = subscriber {
-                self.forget(subscriber.id, &(kind, name.clone()));
-                subscriber.names.retain(|held| *held != (kind, name.clone()));
+                self.change(|subscriptions| subscriptions.remove(subscriber, kind, name));
             }
-            replies.push(told(word, Some(name), subscriber.as_ref().map_or(0, Subscriber::count)));
+            replies.push(told(word, Some(name), count(subscriber)));
         }
         if names.is_empty() {
-            replies.push(told(word, None, subscriber.as_ref().map_or(0, Subscriber::count)));
+            replies.push(told(word, None, count(subscriber)));
         }
         subscriber.take_if(|subscriber| subscriber.names.is_empty());
         replies
     }
 
     /// Forgets a client that has gone.
-    pub(super) fn leave(&self, subscriber: Option<Subscriber>) {
-        let Some(Subscriber { id, names, .. }) = subscriber else { return };
-        names.iter().for_each(|name| self.forget(id, name));
-    }
-
-    fn forget(&self, id: i64, (kind, name): &(Kind, Bytes)) {
-        let mut listeners = self.listeners.lock();
-        if let Some(clients) = listeners.of(*kind).get_mut(name) {
-            clients.remove(&id);
-            if clients.is_empty() {
-                listeners.of(*kind).remove(name);
-            }
+    pub(super) fn leave(&self, mut subscriber: Option<Subscriber>) {
+        if subscriber.is_some() {
+            self.unsubscribe(&mut subscriber, Kind::Channel, &[]);
+            self.unsubscribe(&mut subscriber, Kind::Pattern, &[]);
         }
-        let are_heard = !(listeners.channels.is_empty() && listeners.patterns.is_empty());
-        self.are_heard.store(are_heard, Ordering::Relaxed);
+    }
+
+    fn change(&self, change: impl FnOnce(&mut Subscriptions)) {
+        let mut subscriptions = self.subscriptions.lock();
+        change(&mut subscriptions);
+        self.are_heard.store(!subscriptions.is_empty(), Ordering::Relaxed);
     }
 }
 
-impl Listeners {
-    fn of(&mut self, kind: Kind) -> &mut HashMap<Bytes, Clients> {
-        if kind == Kind::Channel { &mut self.channels } else { &mut self.patterns }
-    }
-}
-
-impl Subscriber {
-    fn count(&self) -> usize {
-        self.names.len()
-    }
-
-    /// The next message. None: the client was too far behind.
-    pub(super) async fn next(&mut self) -> Option<Reply> {
-        self.messages.recv().await
-    }
+fn count(subscriber: &Option<Subscriber>) -> usize {
+    subscriber.as_ref().map_or(0, |subscriber| subscriber.names.len())
 }
 
 fn told(word: &'static str, name: Option<&Bytes>, count: usize) -> Reply {
     let name = name.map_or(Reply::Nil, |name| Reply::Bulk(name.clone()));
     Reply::Push(vec![Reply::bulk(word), name, Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX))])
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn bytes(text: &'static str) -> Bytes {
-        Bytes::from_static(text.as_bytes())
-    }
-
-    #[tokio::test]
-    async fn a_message_reaches_those_who_listen() {
-        let (channels, mut one, mut other) = (Channels::default(), None, None);
-        channels.subscribe(&mut one, 1, Kind::Channel, &bytes("news")).unwrap();
-        channels.subscribe(&mut one, 1, Kind::Channel, &bytes("news")).unwrap();
-        channels.subscribe(&mut other, 2, Kind::Pattern, &bytes("n*")).unwrap();
-        assert_eq!(channels.publish(&bytes("news"), &bytes("hi")), 2);
-        assert_eq!(channels.publish(&bytes("old"), &bytes("hi")), 0);
-        let told = |word, of: &[&'static str]| {
-            Reply::Push([word].iter().chain(of).map(|part| Reply::bulk(*part)).collect())
-        };
-        assert_eq!(one.as_mut().unwrap().next().await, Some(told("message", &["news", "hi"])));
-        assert_eq!(other.as_mut().unwrap().next().await, Some(told("pmessage", &["n*", "news", "hi"])));
-        assert_eq!(channels.unsubscribe(&mut one, Kind::Channel, &[]).len(), 1);
-        assert!(one.is_none());
-        channels.leave(other);
-        assert!(channels.are_silent());
-    }
-
-    #[tokio::test]
-    async fn an_expiry_that_several_nodes_tell_is_told_once_and_a_later_one_again() {
-        let (channels, mut ears) = (Channels::default(), None);
-        let (channel, key) = (bytes("__keyevent@0__:expired"), bytes("key"));
-        channels.subscribe(&mut ears, 1, Kind::Channel, &channel).unwrap();
-        let told = || Broadcast::Message { channel: channel.clone(), message: key.clone() };
-        assert_eq!(channels.publish(&channel, &key), 1);
-        channels.hear(told());
-        assert_eq!(channels.publish(&channel, &key), 0);
-        (0..=LOOKS_EXPIRED).for_each(|_| channels.look());
-        channels.hear(told());
-        let mut ears = ears.unwrap();
-        assert!(ears.next().await.is_some() && ears.next().await.is_some());
-        channels.leave(Some(ears));
-        channels.hear(Broadcast::Listening);
-        assert!(!channels.are_silent(), "another node is to be told");
-        (0..LOOKS_ELSEWHERE).for_each(|_| channels.look());
-        assert!(channels.are_silent());
-    }
-
-    #[tokio::test]
-    async fn who_does_not_read_is_dropped() {
-        let (channels, mut slow) = (Channels::default(), None);
-        channels.subscribe(&mut slow, 1, Kind::Channel, &bytes("news")).unwrap();
-        for _ in 0..MESSAGES_MAX {
-            assert_eq!(channels.publish(&bytes("news"), &bytes("hi")), 1);
-        }
-        assert_eq!(channels.publish(&bytes("news"), &bytes("hi")), 0);
-        let mut slow = slow.unwrap();
-        for _ in 0..MESSAGES_MAX {
-            assert!(slow.next().await.is_some());
-        }
-        assert!(slow.next().await.is_none());
-    }
 }

@@ -1,11 +1,23 @@
 //! PURE. Patterns of Redis: `*`, `?`, `[a-c]`, `[^a]` and `\`.
 
-/// Whether a name matches. The time it takes grows with the product of both lengths at most.
-pub(in crate::redis) fn matches(pattern: &[u8], name: &[u8]) -> bool {
+/// The steps that one command may spend on patterns: some tens of milliseconds.
+pub(in crate::redis) const STEPS_MAX: usize = 16 << 20;
+
+/// Whether a name matches; `None` if the steps run out. Their number can reach the product of both lengths.
+pub(in crate::redis) fn matches(pattern: &[u8], name: &[u8], steps_left: &mut usize) -> Option<bool> {
+    let mut spend = |steps: usize| {
+        *steps_left = steps_left.saturating_sub(steps);
+        (*steps_left > 0).then_some(())
+    };
     let (mut at, mut position) = (0, 0);
     // Where the last star stands, and what it has taken so far.
     let mut star: Option<(usize, usize)> = None;
     while position < name.len() {
+        // A set is scanned to its end, which the pattern's length bounds.
+        spend(if pattern.get(at) == Some(&b'[') { pattern.len() - at } else { 1 })?;
+        if &pattern[at..] == b"*" {
+            return Some(true);
+        }
         if pattern.get(at) == Some(&b'*') {
             star = Some((at, position));
             at += 1;
@@ -17,10 +29,11 @@ pub(in crate::redis) fn matches(pattern: &[u8], name: &[u8]) -> bool {
                 star = Some((star_at, taken + 1));
                 (at, position) = (star_at + 1, taken + 1);
             }
-            (None, None) => return false,
+            (None, None) => return Some(false),
         }
     }
-    pattern[at..].iter().all(|byte| *byte == b'*')
+    let stars = pattern[at..].iter().take_while(|byte| **byte == b'*').count();
+    spend(stars).map(|()| at + stars == pattern.len())
 }
 
 /// How long the part of a pattern is that takes this byte.
@@ -74,13 +87,24 @@ mod tests {
             ("a*b*c", "a-b-b-c", true),
             ("a*b*c", "a-b-b", false),
         ] {
-            assert_eq!(matches(pattern.as_bytes(), name.as_bytes()), expected, "{pattern} {name}");
+            assert_eq!(
+                matches(pattern.as_bytes(), name.as_bytes(), &mut 1_000),
+                Some(expected),
+                "{pattern} {name}"
+            );
         }
     }
 
     #[test]
     fn many_stars_take_no_time() {
         let (pattern, name) = ("a*".repeat(1_000) + "b", "a".repeat(10_000));
-        assert!(!matches(pattern.as_bytes(), name.as_bytes()));
+        assert_eq!(matches(pattern.as_bytes(), name.as_bytes(), &mut 100_000), Some(false));
+    }
+
+    #[test]
+    fn quadratic_patterns_run_out_of_steps() {
+        for pattern in [format!("*{}b", "a".repeat(1_000)), format!("*[{}]", "b".repeat(1_000))] {
+            assert_eq!(matches(pattern.as_bytes(), "a".repeat(10_000).as_bytes(), &mut 100_000), None);
+        }
     }
 }

@@ -5,12 +5,13 @@ use bytes::Bytes;
 use super::Command;
 use super::arguments::{count, name_of, text, wrong_count};
 use crate::access::Role;
-use crate::redis::channels::Kind;
+use crate::redis::channels::{Kind, Message, NAME_BYTES_MAX, Subscriber, database_of};
 use crate::redis::client::Client;
 use crate::redis::connection::Connection;
 use crate::redis::error::{Answer, error};
 use crate::redis::protocol::Reply;
 use crate::replication::Broadcast;
+use crate::service::Permit;
 
 /// What a client may still send while it has subscriptions in RESP2.
 const WHILE_LISTENING: [&str; 3] = ["quit", "reset", "hello"];
@@ -42,29 +43,71 @@ impl Connection {
         if !begins {
             return Some(channels.unsubscribe(&mut self.subscriber, kind, names));
         }
-        let subscribe = |name| channels.subscribe(&mut self.subscriber, self.id, kind, name);
+        if let Err(denied) = self.client.admit_subscription(command, names) {
+            return Some(vec![denied]);
+        }
+        let create = || Subscriber::new(self.id, self.client.caller.clone(), self.client.account.clone());
+        let subscribe = |name| channels.subscribe(&mut self.subscriber, create, kind, name);
         Some(names.iter().map(subscribe).map(|answer| answer.unwrap_or_else(|rejected| rejected)).collect())
     }
 }
 
 impl Client {
+    /// Subscribers often stay in database 0 whichever one they use, so a grant in any database is enough.
+    fn admit_subscription(&self, command: Command, names: &[Bytes]) -> Answer<()> {
+        // Sentinel clients subscribe to events such as `+switch-master`, also with a read-only user.
+        if names.iter().all(|name| name.starts_with(b"+") || name.starts_with(b"-")) {
+            return Ok(self.caller.throttle()?);
+        }
+        let granted =
+            self.shared.namespaces.iter().find(|namespace| self.caller.has_role(Role::App, namespace));
+        Permit::request(
+            &self.caller,
+            command.audit_name(),
+            Role::App,
+            granted.map_or(self.namespace(), String::as_str),
+        )?;
+        Ok(())
+    }
+
+    /// A key event belongs to the database in its channel's name, so that no other tenant can forge it.
+    pub(super) fn message(&self, channel: Bytes, payload: Bytes) -> Answer<Message> {
+        let named = database_of(&channel).and_then(|database| self.shared.namespaces.get(database));
+        let message = Message {
+            namespace: named.map_or(self.namespace(), String::as_str).to_owned(),
+            channel,
+            payload,
+        };
+        if !message.is_within_limits() {
+            return error(format!(
+                "ERR a message and its channel name are limited to {} bytes, and the name to {NAME_BYTES_MAX}",
+                Broadcast::BYTES_MAX
+            ));
+        }
+        Ok(message)
+    }
+
     pub(in crate::redis) fn of_channels(&self, command: Command, parts: &[Bytes]) -> Answer {
-        self.permit(command.audit_name(), Role::App)?;
         let channels = &self.shared.channels;
-        match (command.spec().name, parts) {
-            ("publish", [channel, message]) if channel.len() + message.len() > Broadcast::BYTES_MAX => error(
-                format!("ERR a message and its channel name are limited to {} bytes", Broadcast::BYTES_MAX),
-            ),
-            ("publish", [channel, message]) => Ok(count(channels.publish(channel, message))),
-            (_, [action, names @ ..]) => match name_of(action).as_ref() {
-                "NUMPAT" => Ok(count(channels.patterns())),
+        if let ("publish", [channel, payload]) = (command.name, parts) {
+            let message = self.message(channel.clone(), payload.clone())?;
+            Permit::request(&self.caller, command.audit_name(), Role::App, &message.namespace)?;
+            return Ok(count(channels.publish(message)));
+        }
+        self.permit(command.audit_name(), Role::App)?;
+        let namespace = self.namespace();
+        match parts {
+            [action, names @ ..] => match name_of(action).as_ref() {
+                "NUMPAT" => Ok(count(channels.patterns(namespace))),
                 "NUMSUB" => {
-                    let heard = |name: &Bytes| [Reply::Bulk(name.clone()), count(channels.listeners(name))];
+                    let heard = |name: &Bytes| {
+                        [Reply::Bulk(name.clone()), count(channels.listeners(namespace, name))]
+                    };
                     Ok(Reply::Array(names.iter().flat_map(heard).collect()))
                 }
                 _ => error(format!("ERR unknown subcommand '{}' of PUBSUB", text(action))),
             },
-            (name, []) => wrong_count(name),
+            [] => wrong_count(command.name),
         }
     }
 }

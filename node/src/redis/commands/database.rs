@@ -1,15 +1,14 @@
 //! Commands about a whole database.
 
-use bytes::Bytes;
-
 use super::Args;
 use super::arguments::{integer, name_of};
 use crate::access::Role;
-use crate::redis::channels::matches;
+use crate::redis::channels::{STEPS_MAX, matches};
 use crate::redis::client::{Client, DATABASES};
 use crate::redis::error::{Answer, SYNTAX, error};
+use crate::redis::keyspace::check_reply_bytes;
 use crate::redis::protocol::Reply;
-use crate::service::Permit;
+use crate::service::{Permit, Service};
 use crate::session::Key;
 
 /// Records that one `SCAN` examines by default, and at most.
@@ -34,7 +33,7 @@ impl Client {
                 let keys = self.shared.keys.count(&self.permit("DBSIZE", Role::Read)?).await?.keys();
                 Ok(Reply::Integer(i64::try_from(keys).unwrap_or(i64::MAX)))
             }
-            "script" => self.of_script_cache(args),
+            "script" => self.of_script_cache(args).await,
             "info" => self.info(&args[1..]).await,
             _ if !is_flush_mode(&args[1..]) => error(SYNTAX),
             "flushdb" => self.flush("FLUSHDB", self.database..self.database + 1).await,
@@ -52,11 +51,18 @@ impl Client {
 
     async fn keys(&self, pattern: &[u8]) -> Answer {
         let permit = self.permit("KEYS", Role::Export)?;
+        Service::audited(&permit, async { Ok(self.list_all(&permit, pattern).await) }).await?
+    }
+
+    async fn list_all(&self, permit: &Permit<'_>, pattern: &[u8]) -> Answer {
         let mut keys = Vec::new();
+        let mut bytes = self.account.charge(0);
         let mut after = None;
         loop {
             let names;
-            (names, after) = self.list(&permit, pattern, after, COUNT_MAX).await?;
+            (names, after) = self.list(permit, pattern, after, COUNT_MAX).await?;
+            bytes.set(bytes.bytes() + names.iter().map(Reply::bytes).sum::<usize>());
+            check_reply_bytes(bytes.bytes())?;
             keys.extend(names);
             if keys.len() > KEYS_MAX {
                 return error(format!("ERR KEYS returns at most {KEYS_MAX} keys; use SCAN"));
@@ -85,7 +91,9 @@ impl Client {
             }
         }
         let permit = self.permit("SCAN", Role::Export)?;
-        let (names, last) = self.list(&permit, pattern, (cursor > 0).then(|| last_of(cursor)), count).await?;
+        let list =
+            async { Ok(self.list(&permit, pattern, (cursor > 0).then(|| last_of(cursor)), count).await) };
+        let (names, last) = Service::audited(&permit, list).await??;
         Ok(Reply::Array(vec![Reply::bulk(last.map_or(0, cursor_of).to_string()), Reply::Array(names)]))
     }
 
@@ -104,8 +112,15 @@ impl Client {
                  that covers it",
             );
         }
-        let names = scanned.names.into_iter().filter(|name: &Bytes| matches(pattern, name));
-        Ok((names.map(Reply::Bulk).collect(), scanned.last))
+        let mut steps_left = STEPS_MAX;
+        let mut names = Vec::new();
+        for name in scanned.names {
+            let Some(is_match) = matches(pattern, &name, &mut steps_left) else {
+                return error("ERR the pattern takes too long to match");
+            };
+            names.extend(is_match.then_some(Reply::Bulk(name)));
+        }
+        Ok((names, scanned.last))
     }
 }
 

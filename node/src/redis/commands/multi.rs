@@ -13,8 +13,9 @@ use crate::access::Role;
 use crate::redis::client::{Client, Watched};
 use crate::redis::connection::Connection;
 use crate::redis::error::{Answer, error};
-use crate::redis::keyspace::Transaction;
+use crate::redis::keyspace::{Transaction, check_reply_bytes};
 use crate::redis::protocol::Reply;
+use crate::redis::script::Slot;
 use crate::service::keys::KeyAccess;
 
 const COMMANDS_MAX: usize = 10_000;
@@ -22,6 +23,8 @@ const BYTES_MAX: usize = 16 << 20;
 const WATCHED_KEYS_MAX: usize = 10_000;
 /// How often the scripts of a transaction may list keys.
 const LISTINGS_MAX: usize = 256;
+/// A block with more commands may take long, so it runs like a script.
+const INLINE_COMMANDS_MAX: usize = 64;
 
 type Queued = (Command, Vec<Bytes>);
 
@@ -31,6 +34,7 @@ pub(in crate::redis) struct Multi {
     queue: Option<Queue>,
     /// By database.
     watched: BTreeMap<u32, Watched>,
+    watched_bytes: usize,
 }
 
 #[derive(Default)]
@@ -47,6 +51,12 @@ impl Multi {
 
     pub(in crate::redis) fn unwatch(&mut self) {
         self.watched.clear();
+        self.watched_bytes = 0;
+    }
+
+    /// The memory that it holds.
+    pub(in crate::redis) fn bytes(&self) -> usize {
+        self.queue.as_ref().map_or(0, |queue| queue.bytes) + self.watched_bytes
     }
 
     /// Notes that a command was rejected before it could be queued, and returns its reply.
@@ -107,7 +117,7 @@ impl Connection {
                 Ok(Reply::OK)
             }
             (_, true) => match std::mem::take(&mut self.multi) {
-                Multi { queue: Some(queue), watched } if !queue.is_rejected => {
+                Multi { queue: Some(queue), watched, .. } if !queue.is_rejected => {
                     self.exec(&queue.commands, watched).await
                 }
                 _ => error("EXECABORT Transaction discarded because of previous errors."),
@@ -125,6 +135,7 @@ impl Connection {
         }
         let permit = self.client.permit("WATCH", Role::Read)?;
         let versions = self.client.versions(&permit, names.iter().cloned().collect()).await?;
+        self.multi.watched_bytes = bytes;
         let watched = self.multi.watched.entry(self.client.database).or_default();
         for (name, version) in versions {
             watched.entry(name).or_insert(version);
@@ -143,14 +154,19 @@ impl Connection {
             }
         }
         let mut replies = Vec::with_capacity(commands.len());
+        // Once the replies exceed their limit, the remaining commands fail without running.
+        let mut reply_bytes = self.client.account.charge(0);
         while !commands.is_empty() || !watched_here.is_empty() {
             let splits =
                 |(command, _): &Queued| matches!(command.kind, Kind::Database) || command.name == "select";
             let atomic = commands.iter().position(splits).unwrap_or(commands.len());
-            let mut results = match self
-                .run_atomically("EXEC", &commands[..atomic], &std::mem::take(&mut watched_here))
-                .await
-            {
+            let outcome = match check_reply_bytes(reply_bytes.bytes()) {
+                Ok(()) => {
+                    self.run_atomically("EXEC", &commands[..atomic], &std::mem::take(&mut watched_here)).await
+                }
+                Err(exceeded) => Err(exceeded),
+            };
+            let mut results = match outcome {
                 Ok(Some(results)) => results.into_iter(),
                 Ok(None) => return Ok(Reply::NilArray),
                 Err(error) if replies.is_empty() => return Err(error),
@@ -161,8 +177,14 @@ impl Connection {
             for (command, parts) in part {
                 let reply = match command.kind {
                     Kind::Keys(_) | Kind::Eval => results.next().unwrap_or(Reply::Nil),
-                    _ => self.run(*command, parts).await.unwrap_or_else(|error| error),
+                    _ => match check_reply_bytes(reply_bytes.bytes()) {
+                        Ok(()) => self.run(*command, parts).await.unwrap_or_else(|error| error),
+                        Err(exceeded) => exceeded,
+                    },
                 };
+                reply_bytes.set(reply_bytes.bytes() + reply.bytes());
+                // Commands that never wait would otherwise keep other clients from this thread.
+                tokio::task::consume_budget().await;
                 self.client.count(*command, &reply);
                 replies.push(reply);
             }
@@ -205,23 +227,36 @@ impl Connection {
         self.finish_reads_of(&names).await;
         let client = &self.client;
         let permit = client.permit(audit_name, Role::Read)?;
+        let may_take_long = commands.len() > INLINE_COMMANDS_MAX
+            || commands.iter().any(|(command, _)| matches!(command.kind, Kind::Eval));
+        let slots = &client.shared.script_slots;
+        let mut slot: Option<Slot> = None;
         let mut evaluation = Evaluation::new(client, &permit);
-        for _ in 0..=LISTINGS_MAX {
+        let mut listings = 0;
+        while listings <= LISTINGS_MAX {
+            let mut lacks_slot = false;
             let run = |keys: &mut Transaction<'_>| {
-                evaluation.restart();
-                let mut replies = Vec::with_capacity(commands.len());
-                for (command, args) in &commands {
-                    let reply = evaluation.run(keys, *command, args);
-                    keys.charge(reply.bytes())?;
-                    replies.push(reply);
+                if !may_take_long {
+                    return evaluation.run_all(keys, &commands);
                 }
-                if evaluation.needs_listing() { Err(Reply::Nil) } else { Ok(replies) }
+                // The slot is kept for a run that will be repeated, and released before the commit.
+                slot = slot.take().or_else(|| slots.try_acquire(client.user()));
+                lacks_slot = slot.is_none();
+                let mut replies = Err(Reply::Nil);
+                if !lacks_slot {
+                    client.shared.env.spawn.compute(&mut || replies = evaluation.run_all(keys, &commands));
+                }
+                slot.take_if(|_| keys.is_complete());
+                replies
             };
             let outcome = client.transact(&permit, names.clone(), (access, None), watched, run).await;
-            if !evaluation.fetch_listing().await {
-                if matches!(outcome, Ok(Some(_))) {
-                    evaluation.publish();
-                }
+            if lacks_slot {
+                // Nothing has run, and the keys are unlocked again.
+                slot = Some(slots.acquire(client.user()).await?);
+            } else if evaluation.fetch_listing().await? {
+                listings += 1;
+            } else {
+                evaluation.finish(matches!(outcome, Ok(Some(_))));
                 return outcome;
             }
         }

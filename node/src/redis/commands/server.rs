@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::arguments::{integer, name_of, text, wrong_count};
 use super::introspection;
 use crate::config::RedisConfig;
-use crate::redis::channels::matches;
+use crate::redis::channels::{STEPS_MAX, matches};
 use crate::redis::client::DATABASES;
 use crate::redis::connection::Connection;
 use crate::redis::error::{Answer, SYNTAX, error};
@@ -16,12 +16,14 @@ use crate::redis::protocol::{Reply, Version};
 /// The version of Redis whose commands these are: clients choose by it.
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
+const NAME_BYTES_MAX: usize = 4 << 10;
+
 /// The setting for events of keys.
 const EVENTS: &str = "NOTIFY-KEYSPACE-EVENTS";
 
 impl Connection {
     /// `parts` are the arguments, whose number the table has checked.
-    pub(in crate::redis) fn of_connection(&mut self, name: &str, parts: &[Bytes]) -> Answer {
+    pub(in crate::redis) async fn of_connection(&mut self, name: &str, parts: &[Bytes]) -> Answer {
         // Health checks use these two.
         if matches!(name, "ping" | "role") {
             self.client.shared.check_ready()?;
@@ -39,9 +41,9 @@ impl Connection {
                 self.multi.unwatch();
                 Ok(Reply::OK)
             }
-            ("auth", [password]) => self.log_in(b"default", password),
-            ("auth", [user, password]) => self.log_in(user, password),
-            ("hello", _) => self.hello(parts),
+            ("auth", [password]) => self.log_in(b"default", password).await,
+            ("auth", [user, password]) => self.log_in(user, password).await,
+            ("hello", _) => self.hello(parts).await,
             ("select", [database]) => self.select(database),
             ("role", _) => {
                 Ok(Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), Reply::Array(Vec::new())]))
@@ -63,7 +65,7 @@ impl Connection {
     }
 
     /// `HELLO [version [AUTH user password] [SETNAME name]]`
-    fn hello(&mut self, parts: &[Bytes]) -> Answer {
+    async fn hello(&mut self, parts: &[Bytes]) -> Answer {
         let version = match parts.first().map(|version| &**version) {
             None => self.version,
             Some(b"2") => Version::Two,
@@ -74,7 +76,7 @@ impl Connection {
         while let [option, after @ ..] = rest {
             rest = match (name_of(option).as_ref(), after) {
                 ("AUTH", [user, password, after @ ..]) => {
-                    self.log_in(user, password)?;
+                    self.log_in(user, password).await?;
                     after
                 }
                 ("SETNAME", [name, after @ ..]) => {
@@ -129,6 +131,9 @@ impl Connection {
         if !name.iter().all(u8::is_ascii_graphic) {
             return error("ERR Client names cannot contain spaces, newlines or special characters.");
         }
+        if name.len() > NAME_BYTES_MAX {
+            return error(format!("ERR a client name may have at most {NAME_BYTES_MAX} bytes"));
+        }
         self.name = name.clone();
         Ok(Reply::OK)
     }
@@ -144,9 +149,10 @@ fn settings(config: &RedisConfig, patterns: &[Bytes]) -> Reply {
         ("notify-keyspace-events", "gxKE".to_owned()),
     ];
     let patterns: Vec<_> = patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
-    let matching = settings
-        .into_iter()
-        .filter(|(name, _)| patterns.iter().any(|pattern| matches(pattern, name.as_bytes())));
+    let mut steps_left = STEPS_MAX;
+    let matching = settings.into_iter().filter(|(name, _)| {
+        patterns.iter().any(|pattern| matches(pattern, name.as_bytes(), &mut steps_left) == Some(true))
+    });
     Reply::Map(matching.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect())
 }
 

@@ -219,10 +219,16 @@ fn spawn(
         running.count(command, &reply);
         let mut out = Vec::new();
         reply.write(version, &mut out);
+        let charge = running.account.charge(out.len());
         // An error means that the client has gone.
-        drop(done.send(out));
+        drop(done.send((out, charge)));
     };
     client.shared.env.spawn.spawn("redis.command", Box::pin(run));
     let footprint = Footprint { keys, writes: on_keys.access.writes };
-    pipeline.start(&client.shared.keys, footprint, bytes, Box::pin(async { reply.await.ok() }));
+    pipeline.start(
+        &client.shared.keys,
+        footprint,
+        bytes,
+        Box::pin(async { reply.await.ok().map(|(out, _)| out) }),
+    );
 }

@@ -13,6 +13,14 @@ const BEFORE_LOGIN: [&str; 4] = ["auth", "hello", "quit", "reset"];
 impl Connection {
     pub(super) async fn execute(&mut self, parts: Vec<Bytes>) {
         let args = borrowed(&parts);
+        // A web page can make a browser send an HTTP request here, whose body would run as commands. Redis does the same.
+        if args
+            .first()
+            .is_some_and(|name| name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:"))
+        {
+            self.is_over = true;
+            return self.client.shared.report_http_request(&self.peer);
+        }
         let command = match Command::parse(&args) {
             Ok(command) => command,
             Err(error) => {
@@ -50,7 +58,7 @@ impl Connection {
     /// Runs a command that is not about keys.
     pub(in crate::redis) async fn run(&mut self, command: Command, parts: &[Bytes]) -> Answer {
         match command.kind {
-            Kind::Connection => self.of_connection(command.spec().name, &parts[1..]),
+            Kind::Connection => self.of_connection(command.spec().name, &parts[1..]).await,
             Kind::Channels => self.client.of_channels(command, &parts[1..]),
             Kind::Database => Box::pin(self.client.of_database(command.spec().name, &borrowed(parts))).await,
             Kind::Multi => Box::pin(self.of_multi(command.spec().name, &parts[1..])).await,

@@ -2,6 +2,7 @@
 
 mod burst;
 mod dispatch;
+mod login;
 mod pipeline;
 
 use std::future::poll_fn;
@@ -15,21 +16,23 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_util::sync::CancellationToken;
 
 use self::burst::Next;
+use self::login::{DEFAULT_USER, LOGIN_TIMEOUT, Login, expulsion};
 use self::pipeline::Pipeline;
 use super::address::Address;
 use super::channels::Subscriber;
 use super::client::{Client, Shared};
 use super::commands::Multi;
-use super::error::{Answer, error};
+use super::listener::Established;
 use super::protocol::{Limits, Reader, Reply, Version};
 use crate::env;
+use crate::transport::Charge;
 
 /// What a client may send before it has logged in, as with Redis.
 const BEFORE_LOGIN: Limits = Limits { parts_max: 10, bytes_max: 16 << 10, commands_max: 1 };
-/// The user of a client that has not named one.
-const DEFAULT_USER: &str = "default";
-/// How long a client may take to log in, and to read a reply.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a client may take to read a reply.
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+/// Closing a TLS connection sends a message, which a client may never read.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Connection {
     pub(super) id: i64,
@@ -45,30 +48,57 @@ pub(super) struct Connection {
     /// No further command is read.
     pub(super) is_over: bool,
     pipeline: Pipeline,
-    has_logged_in: bool,
+    peer: String,
+    login: Login,
+    /// False again after `RESET`.
+    is_logged_in: bool,
+    /// Cancelled at the first login.
+    has_logged_in: CancellationToken,
+    /// For the buffers that this struct and its reader hold.
+    buffers: Charge,
 }
 
 impl Connection {
-    pub(super) fn new(shared: Arc<Shared>, id: i64, local_address: Address) -> Self {
-        let caller = shared.keys.client(DEFAULT_USER);
-        Self {
+    /// Serves commands until the client disconnects, or the node stops and nothing is in flight.
+    pub(super) async fn serve(
+        shared: Arc<Shared>,
+        id: i64,
+        established: Established,
+        stopping: CancellationToken,
+    ) {
+        let Established { mut stream, address, peer, anonymous, _slot } = established;
+        let caller = shared.keys.access().client(DEFAULT_USER);
+        let client = Arc::new(Client::new(shared, caller.clone()));
+        let mut connection = Self {
             id,
-            local_address,
-            client: Arc::new(Client::new(shared, caller)),
+            local_address: address,
+            buffers: client.account.charge(0),
+            client,
             name: Bytes::new(),
             version: Version::Two,
             multi: Multi::default(),
             subscriber: None,
             is_over: false,
             pipeline: Pipeline::default(),
-            has_logged_in: false,
+            peer,
+            login: Login::default(),
+            is_logged_in: false,
+            has_logged_in: CancellationToken::new(),
+        };
+        if connection.is_admitted()
+            && let Err(rejected) = connection.count_against(&caller)
+        {
+            rejected.write(Version::Two, &mut connection.pipeline.tail);
         }
-    }
-
-    /// Whether the client may send more than its login.
-    pub(super) fn is_admitted(&self) -> bool {
-        let shared = &self.client.shared;
-        self.has_logged_in || shared.password.is_none() && shared.users.is_empty()
+        tokio::select! {
+            biased;
+            () = expulsion(anonymous, connection.has_logged_in.clone()) => {}
+            () = connection.converse(&mut stream, stopping) => {}
+        }
+        connection.client.shared.channels.leave(connection.subscriber.take());
+        drop(connection);
+        // The client reads the last reply even if it has sent more.
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, stream.shutdown()).await;
     }
 
     /// Whether only commands about subscriptions are allowed: in RESP2, messages and replies look alike.
@@ -78,43 +108,22 @@ impl Connection {
 
     pub(super) fn reset(&mut self) {
         self.client.shared.channels.leave(self.subscriber.take());
-        let pipeline = std::mem::take(&mut self.pipeline);
-        *self =
-            Self { pipeline, ..Self::new(self.client.shared.clone(), self.id, self.local_address.clone()) };
-    }
-
-    /// A user without a password of its own logs in with the common one, and has the grants of `default`.
-    pub(super) fn log_in(&mut self, user: &[u8], password: &[u8]) -> Answer {
-        let shared = &self.client.shared;
-        let user = std::str::from_utf8(user).ok().filter(|user| shared.users.contains_key(*user));
-        let own = user.and_then(|user| shared.users.get(user));
-        let Some(expected) = own.or(shared.password.as_ref()) else {
-            return error(
-                "ERR AUTH <password> called without any password configured for the default user. Are you sure your configuration is correct?",
-            );
-        };
-        // Hashes are compared, so that the time it takes reveals nothing.
-        if blake3::hash(expected.as_bytes()) != blake3::hash(password) {
-            return error("WRONGPASS invalid username-password pair or user is disabled.");
-        }
-        let caller = shared.keys.client(user.unwrap_or(DEFAULT_USER));
-        self.client = Arc::new(Client { caller, ..Client::clone(&self.client) });
-        self.has_logged_in = true;
-        Ok(Reply::OK)
-    }
-
-    /// Serves commands until the client disconnects, or the node stops and nothing is in flight.
-    pub(super) async fn serve(mut self, mut stream: Box<dyn env::Connection>, stopping: CancellationToken) {
-        self.converse(&mut stream, stopping).await;
-        self.client.shared.channels.leave(self.subscriber.take());
-        // The client reads the last reply even if it has sent more.
-        let _ = stream.shutdown().await;
+        let caller = self.client.shared.keys.access().client(DEFAULT_USER);
+        self.client =
+            Arc::new(Client { caller, database: 0, reads: Arc::default(), ..Client::clone(&self.client) });
+        self.name = Bytes::new();
+        self.version = Version::Two;
+        self.multi = Multi::default();
+        self.is_logged_in = false;
     }
 
     async fn converse(&mut self, stream: &mut Box<dyn env::Connection>, stopping: CancellationToken) {
         let mut reader = Reader::default();
         // A token of this connection only: polling the common one takes a lock that all connections share.
         let mut stopped = pin!(stopping.child_token().cancelled_owned());
+        // This interrupts only waits for the client, never a command: a commit at several owners must not stop halfway.
+        let evicted = self.client.account.evicted().clone();
+        let mut eviction = pin!(evicted.cancelled());
         loop {
             let has_commands = !self.is_over && self.fill(&mut reader);
             if has_commands && self.pipeline.has_room() {
@@ -123,15 +132,22 @@ impl Connection {
                     // Other connections whose commands have arrived are served first, and all replies leave together. Waking
                     // a client for each of its connections would take a tenth of the time of a pipeline.
                     Next::Yield => tokio::task::yield_now().await,
-                    Next::Execute => self.execute(reader.take()).await,
+                    Next::Execute => {
+                        self.execute(reader.take()).await;
+                        // A pipeline of commands that never wait would otherwise keep other clients from this thread.
+                        tokio::task::consume_budget().await;
+                    }
                 }
                 continue;
             }
             self.pipeline.seal(&self.client.shared.keys);
-            if !send(stream, self.pipeline.take_ready()).await || self.is_over && !self.pipeline.is_waiting()
+            self.charge_buffers(&reader);
+            if !send(stream, self.pipeline.take_ready(), &evicted).await
+                || self.is_over && !self.pipeline.is_waiting()
             {
                 return;
             }
+            self.charge_buffers(&reader);
             let has_room = !self.is_over && self.pipeline.has_room();
             if has_commands && has_room {
                 continue;
@@ -147,9 +163,15 @@ impl Connection {
                     None => return,
                 },
                 () = &mut stopped, if !self.is_over => self.is_over = true,
-                () = async { tokio::time::sleep(PATIENCE).await }, if !is_admitted => return,
+                () = self.login.password_changed.cancelled(), if self.is_logged_in && !self.is_over => self.is_over = true,
+                () = &mut eviction => return,
+                () = async { tokio::time::sleep(LOGIN_TIMEOUT).await }, if !is_admitted => return,
             }
         }
+    }
+
+    fn charge_buffers(&mut self, reader: &Reader) {
+        self.buffers.set(reader.bytes() + self.pipeline.bytes() + self.multi.bytes());
     }
 
     /// Whether a whole command has arrived. After a protocol error the connection ends.
@@ -163,7 +185,7 @@ impl Connection {
     }
 }
 
-/// A message for a client that listens. None: it was too far behind.
+/// The next message for a subscriber.
 async fn next_message(subscriber: &mut Option<Subscriber>) -> Option<Reply> {
     match subscriber {
         Some(subscriber) => subscriber.next().await,
@@ -172,7 +194,7 @@ async fn next_message(subscriber: &mut Option<Subscriber>) -> Option<Reply> {
 }
 
 /// Sends what waits. False if the client does not take it.
-async fn send(stream: &mut Box<dyn env::Connection>, output: Vec<u8>) -> bool {
+async fn send(stream: &mut Box<dyn env::Connection>, output: Vec<u8>, evicted: &CancellationToken) -> bool {
     if output.is_empty() {
         return true;
     }
@@ -183,6 +205,9 @@ async fn send(stream: &mut Box<dyn env::Connection>, output: Vec<u8>) -> bool {
     // Most replies leave at once, and need no timer.
     match futures::poll!(&mut sent) {
         Poll::Ready(sent) => sent.is_ok(),
-        Poll::Pending => matches!(tokio::time::timeout(PATIENCE, sent).await, Ok(Ok(()))),
+        Poll::Pending => matches!(
+            evicted.run_until_cancelled(tokio::time::timeout(SEND_TIMEOUT, sent)).await,
+            Some(Ok(Ok(())))
+        ),
     }
 }

@@ -67,6 +67,13 @@ impl Pipeline {
             && self.parts_bytes < BYTES_MAX
     }
 
+    /// The memory that its replies and waiting commands hold.
+    pub(super) fn bytes(&self) -> usize {
+        let of_part =
+            |part: &Part| part.replies.as_ref().ok().and_then(Option::as_ref).map_or(part.bytes, Vec::len);
+        self.ready.len() + self.tail.len() + self.parts.iter().map(of_part).sum::<usize>()
+    }
+
     pub(super) fn is_waiting(&self) -> bool {
         !self.parts.is_empty()
     }

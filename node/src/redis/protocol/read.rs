@@ -88,6 +88,11 @@ impl Reader {
         if self.commands.is_empty() { self.error.clone().map_or(Ok(false), Err) } else { Ok(true) }
     }
 
+    /// The memory that it holds.
+    pub(in crate::redis) fn bytes(&self) -> usize {
+        self.input.capacity() + self.parts.capacity() * size_of::<Range<usize>>()
+    }
+
     /// The commands that are left.
     #[inline]
     pub(in crate::redis) fn commands(&self) -> impl Iterator<Item = Parts<'_>> {

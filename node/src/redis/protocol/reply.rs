@@ -58,6 +58,8 @@ impl Reply {
     pub(in crate::redis) fn bytes(&self) -> usize {
         let content = match self {
             Self::Bulk(bytes) => bytes.len(),
+            Self::Word(text) => text.len(),
+            Self::Error(text) | Self::Text(text) => text.len(),
             Self::Array(items) | Self::Set(items) | Self::Push(items) => items.iter().map(Self::bytes).sum(),
             Self::Map(entries) => entries.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
             _ => 0,

@@ -6,16 +6,15 @@
 use std::cell::{Cell, RefCell};
 
 use mlua::chunk::ChunkMode;
-use mlua::{Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
+use mlua::{Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value};
 
 use super::values::{command_argument, from_lua, to_lua};
-use super::{MEMORY_BYTES_MAX, failure, library, sha1_hex, shebang};
+use super::{Deadline, MEMORY_BYTES_MAX, failure, library, limits, sha1_hex, shebang};
 use crate::redis::protocol::Reply;
 
 const CALLS_MAX: usize = 10_000;
-/// Some tens of milliseconds.
-const INSTRUCTIONS_MAX: u32 = 2_000_000;
-const INSTRUCTIONS_PER_CHECK: u32 = 10_000;
+/// Compiling cannot be interrupted, and takes quadratic time for long chains of `elseif` or `break`.
+const SOURCE_BYTES_MAX: usize = 256 << 10;
 /// A state that has grown beyond this is dropped. That bounds the compiled scripts that it caches, and the garbage
 /// that counts against the next script's memory limit.
 const REUSED_BYTES_MAX: usize = 1 << 20;
@@ -32,12 +31,23 @@ pub(in crate::redis) struct Script<'a> {
 }
 
 /// Runs a script once. `call` executes the commands of `redis.call` and `redis.pcall`; it gets at least the name.
-pub(in crate::redis) fn run(script: &Script<'_>, call: &mut dyn FnMut(&[&[u8]]) -> Reply) -> Reply {
-    let outcome = with_interpreter(|interpreter| {
-        let function = interpreter.compile(script.text)?;
-        interpreter.execute(function, script, call).map_err(error_reply)
-    });
-    outcome.unwrap_or_else(|error| error)
+///
+/// # Errors
+/// The script has exceeded a limit, so its writes must be discarded. Its own errors are replies, and keep its writes.
+pub(in crate::redis) fn run(
+    script: &Script<'_>,
+    deadline: &Deadline,
+    call: &mut dyn FnMut(&[&[u8]]) -> Reply,
+) -> Result<Reply, Reply> {
+    with_interpreter(|interpreter| {
+        let function = match interpreter.compile(script.text) {
+            Ok(function) => function,
+            Err(invalid) => return Ok(invalid),
+        };
+        let lua = &interpreter.lua;
+        let outcome = limits::start(lua, deadline).and_then(|()| interpreter.execute(function, script, call));
+        limits::finish(lua).and(outcome).map_err(error_reply)
+    })
 }
 
 /// Compiles a script without running it.
@@ -72,6 +82,7 @@ impl Interpreter {
         let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
         let run_sandboxed = sandbox.call((
             library::create_all(&lua)?,
+            library::create_search(&lua)?,
             lua.create_function(failure::caught)?,
             lua.create_function(failure::uncaught)?,
         ))?;
@@ -81,6 +92,9 @@ impl Interpreter {
     }
 
     fn compile(&self, text: &[u8]) -> Result<Function, Reply> {
+        if text.len() > SOURCE_BYTES_MAX {
+            return Err(Reply::Error(format!("ERR a script may have at most {SOURCE_BYTES_MAX} bytes")));
+        }
         self.compile_source(shebang::strip(text)?).map_err(|error| {
             Reply::Error(format!("ERR Error compiling script (new function): {}", failure::message(&error)))
         })
@@ -108,7 +122,6 @@ impl Interpreter {
         let arguments = self.string_array(script.arguments)?;
         let commands = RefCell::new(Commands { call, count: 0 });
         library::reset();
-        self.limit_instructions()?;
         let outcome = self.lua.scope(|scope| {
             let call = scope.create_function(|lua, parts| match commands.borrow_mut().execute(parts) {
                 Reply::Error(message) => Err(failure::coded(message)),
@@ -118,9 +131,11 @@ impl Interpreter {
                 scope.create_function(|lua, parts| to_lua(lua, &commands.borrow_mut().execute(parts)))?;
             self.run_sandboxed.call((function, keys, arguments, call, protected_call))
         });
-        self.lua.remove_hook();
+        if commands.into_inner().count > CALLS_MAX {
+            return Err(mlua::Error::runtime(too_many_calls()));
+        }
         match outcome? {
-            (true, result) => from_lua(&result),
+            (true, result) => from_lua(&self.lua, &result),
             (false, Value::Table(report)) => {
                 let text: String = report.raw_get("text")?;
                 Ok(Reply::Error(match report.raw_get::<Option<usize>>("line")? {
@@ -138,25 +153,16 @@ impl Interpreter {
     fn string_array(&self, items: &[&[u8]]) -> mlua::Result<Table> {
         let array = self.lua.create_table_with_capacity(items.len(), 0)?;
         for item in items {
+            // Strings whose hashes collide take quadratic time.
+            limits::check(&self.lua)?;
             array.raw_push(self.lua.create_string(item)?)?;
         }
         Ok(array)
     }
+}
 
-    fn limit_instructions(&self) -> mlua::Result<()> {
-        let exceeded =
-            || mlua::Error::runtime(format!("the script needs more than {INSTRUCTIONS_MAX} instructions"));
-        let checks_left = Cell::new(INSTRUCTIONS_MAX / INSTRUCTIONS_PER_CHECK);
-        self.lua.set_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK), move |lua, _| {
-            if checks_left.get() > 0 {
-                checks_left.set(checks_left.get() - 1);
-                return Ok(VmState::Continue);
-            }
-            // The script can catch the error, so every further instruction raises it again.
-            lua.set_hook(HookTriggers::new().every_nth_instruction(1), move |_, _| Err(exceeded()))?;
-            Err(exceeded())
-        })
-    }
+fn too_many_calls() -> String {
+    format!("a script calls at most {CALLS_MAX} commands")
 }
 
 /// Executes and counts the commands of one script.
@@ -171,8 +177,9 @@ impl Commands<'_> {
         if values.is_empty() {
             return reject("Please specify at least one argument for this redis lib call");
         }
-        if self.count == CALLS_MAX {
-            return reject(&format!("a script calls at most {CALLS_MAX} commands"));
+        self.count += 1;
+        if self.count > CALLS_MAX {
+            return reject(&too_many_calls());
         }
         // The same large string may be passed many times.
         let strings = values.iter().filter_map(Value::as_string);
@@ -182,7 +189,6 @@ impl Commands<'_> {
         let Some(parts) = values.iter().map(command_argument).collect::<Option<Vec<_>>>() else {
             return reject("Lua redis lib command arguments must be strings or integers");
         };
-        self.count += 1;
         (self.call)(&parts.iter().map(Vec::as_slice).collect::<Vec<_>>())
     }
 }

@@ -4,8 +4,10 @@ mod cache;
 mod failure;
 mod interpreter;
 mod library;
+mod limits;
 mod number;
 mod shebang;
+mod slots;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -14,6 +16,8 @@ use std::fmt::Write as _;
 
 pub(in crate::redis) use cache::Scripts;
 pub(in crate::redis) use interpreter::{Script, check, run};
+pub(in crate::redis) use limits::{Deadline, TIME_MAX};
+pub(in crate::redis) use slots::{Slot, Slots};
 
 /// The memory limit of a script. It also bounds its reply and every buffer that a library builds outside Lua's heap.
 const MEMORY_BYTES_MAX: usize = 32 << 20;

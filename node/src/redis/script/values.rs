@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use mlua::{Lua, Table, Value};
 
-use super::MEMORY_BYTES_MAX;
 use super::number::{format_general, truncate};
+use super::{MEMORY_BYTES_MAX, limits};
 use crate::redis::protocol::Reply;
 
 /// Nesting limit of a script's reply. A table may contain itself.
@@ -30,6 +30,7 @@ pub(super) fn as_number(value: &Value) -> Option<f64> {
 }
 
 pub(super) fn to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
+    limits::check(lua)?;
     let sequence = |items: &mut dyn Iterator<Item = &Reply>| {
         let table = lua.create_table_with_capacity(items.size_hint().0, 0)?;
         for item in items {
@@ -51,16 +52,17 @@ pub(super) fn to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
 }
 
 /// Converts a script's result.
-pub(super) fn from_lua(value: &Value) -> mlua::Result<Reply> {
-    ReplyBuilder { bytes_left: MEMORY_BYTES_MAX }.build(value, 0)
+pub(super) fn from_lua(lua: &Lua, value: &Value) -> mlua::Result<Reply> {
+    ReplyBuilder { lua, bytes_left: MEMORY_BYTES_MAX }.build(value, 0)
 }
 
 /// Tracks the reply's size: a small Lua value can refer to the same string or table many times.
-struct ReplyBuilder {
+struct ReplyBuilder<'a> {
+    lua: &'a Lua,
     bytes_left: usize,
 }
 
-impl ReplyBuilder {
+impl ReplyBuilder<'_> {
     fn charge(&mut self, bytes: usize) -> mlua::Result<()> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(|| {
             mlua::Error::runtime(format!("the script's reply is larger than {MEMORY_BYTES_MAX} bytes"))
@@ -69,6 +71,7 @@ impl ReplyBuilder {
     }
 
     fn build(&mut self, value: &Value, depth: usize) -> mlua::Result<Reply> {
+        limits::check(self.lua)?;
         self.charge(size_of::<Reply>())?;
         Ok(match value {
             Value::Boolean(true) => Reply::Integer(1),

@@ -32,6 +32,8 @@ mod write;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use tokio::sync::Semaphore;
+
 pub(crate) use attempt::{Batch, Wait};
 pub(crate) use census::KeyCount;
 pub(crate) use limits::KeyLimits;
@@ -87,6 +89,8 @@ pub struct Keys {
     format_marker: Key,
     has_generations: AtomicBool,
     record_limits: Arc<SessionLimits>,
+    /// Bytes of records that large transactions may hold.
+    record_memory: Semaphore,
 }
 
 impl Keys {
@@ -101,15 +105,15 @@ impl Keys {
             format_marker: format::marker(&parts.key_secret),
             has_generations: AtomicBool::new(false),
             record_limits: Arc::new(limits::of_records()),
+            record_memory: Semaphore::new(transaction::RECORD_BYTES_MAX),
         });
         keys.replication.set_key_handler(&keys);
         keys.start_upkeep();
         keys
     }
 
-    /// A client by the name that it has logged in with.
-    pub(crate) fn client(&self, name: &str) -> Caller {
-        self.access.client(name)
+    pub(crate) fn access(&self) -> &Arc<Access> {
+        &self.access
     }
 
     /// This process, for work that no client has asked for.

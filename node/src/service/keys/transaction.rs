@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::TryFutureExt;
 use futures::future::{join_all, try_join_all};
+use tokio::sync::SemaphorePermit;
 
 use super::legacy::Resolution;
 use super::locks::LOCK_TIME;
@@ -28,8 +30,10 @@ use crate::status::{Failure, Reason};
 use crate::telemetry::Method;
 
 const KEYS_MAX: usize = 65_536;
-/// The records that one request holds in memory.
-const RECORD_BYTES_MAX: usize = 256 << 20;
+/// The records that one request holds in memory, and that all large requests of a node hold together.
+pub(super) const RECORD_BYTES_MAX: usize = 256 << 20;
+/// A request that holds more is large. One key never is.
+const SMALL_RECORD_BYTES: usize = 2 << 20;
 /// How often a script may discover further keys.
 const ROUNDS_MAX: usize = 32;
 /// After so many conflicts a request pauses between tries, so that a conflict that persists does not occupy a core.
@@ -61,6 +65,8 @@ struct Transaction<'a> {
     slots: Vec<Slot>,
     /// Where locks may be held. They are released on drop.
     locked: Vec<(Owner, Vec<Key>)>,
+    /// Its share of `Keys::record_memory`.
+    memory: Vec<SemaphorePermit<'a>>,
 }
 
 impl Keys {
@@ -88,6 +94,7 @@ impl Keys {
                     id: 0,
                     slots: Vec::new(),
                     locked: Vec::new(),
+                    memory: Vec::new(),
                 };
                 transaction.add(names)?;
                 transaction.run(permit, access, run).await
@@ -222,7 +229,11 @@ impl Transaction<'_> {
         let looks_up = std::mem::take(&mut access.looks_up);
         let needs_lookup = looks_up && keys.may_need_lookup(&self.namespace).await?;
         if !takes_locks || needs_lookup {
-            let read = |slot: &Slot| keys.read_record(&self.namespace, slot.key, looks_up, self.deadline);
+            // With locks the records are read again below, where their memory is accounted for.
+            let keep = |record| if takes_locks { Bytes::new() } else { record };
+            let read = |slot: &Slot| {
+                keys.read_record(&self.namespace, slot.key, looks_up, self.deadline).map_ok(keep)
+            };
             let mut records = Vec::new();
             for slots in self.slots.chunks(256) {
                 records = try_join_all(slots.iter().map(read)).await?;
@@ -246,15 +257,27 @@ impl Transaction<'_> {
                     bytes += record.len();
                     self.slots[*index].record = record;
                 }
-                if bytes > RECORD_BYTES_MAX {
-                    let message =
-                        format!("the keys of one command may hold at most {RECORD_BYTES_MAX} bytes");
-                    return Err(Failure::new(Reason::LimitExceeded, message));
-                }
+                self.reserve_memory(bytes)?;
                 left = rest;
             }
         }
         Ok(Some(locked_at))
+    }
+
+    /// Accounts for holding `bytes` of records in total.
+    fn reserve_memory(&mut self, bytes: usize) -> Result<(), Failure> {
+        if bytes > RECORD_BYTES_MAX {
+            let message = format!("the keys of one command may hold at most {RECORD_BYTES_MAX} bytes");
+            return Err(Failure::new(Reason::LimitExceeded, message));
+        }
+        let reserved: usize = self.memory.iter().map(SemaphorePermit::num_permits).sum();
+        let missing = bytes.saturating_sub(SMALL_RECORD_BYTES + reserved);
+        if missing > 0 {
+            let overloaded =
+                |_| Failure::new(Reason::Overloaded, "too many large commands are running at this node");
+            self.memory.push(self.keys.record_memory.try_acquire_many(missing as u32).map_err(overloaded)?);
+        }
+        Ok(())
     }
 
     /// The indexes of the slots in the global order of locks: by owner, then by key.

@@ -56,6 +56,10 @@ impl Authority {
 
     /// Writes the list of revoked certificates, by their serial numbers.
     pub(crate) fn revoke(&self, serials: &[u64]) {
+        std::fs::write(self.dir.join("revoked.pem"), self.revocation_list(serials)).unwrap();
+    }
+
+    pub(crate) fn revocation_list(&self, serials: &[u64]) -> String {
         let revoked = |serial: &u64| RevokedCertParams {
             serial_number: (*serial).into(),
             revocation_time: date_time_ymd(2020, 1, 1),
@@ -70,7 +74,6 @@ impl Authority {
             revoked_certs: serials.iter().map(revoked).collect(),
             key_identifier_method: KeyIdMethod::Sha256,
         };
-        let pem = list.signed_by(&self.issuer).unwrap().pem().unwrap();
-        std::fs::write(self.dir.join("revoked.pem"), pem).unwrap();
+        list.signed_by(&self.issuer).unwrap().pem().unwrap()
     }
 }

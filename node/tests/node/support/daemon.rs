@@ -46,6 +46,19 @@ pub(crate) fn command(config: &Path) -> Command {
 /// A process that dies with the test.
 pub(crate) struct Running(pub(crate) Child);
 
+impl Running {
+    /// `name` is for example `HUP`.
+    pub(crate) fn signal(&self, name: &str) {
+        assert!(
+            Command::new("kill")
+                .args([&format!("-{name}"), &self.0.id().to_string()])
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+}
+
 impl Drop for Running {
     fn drop(&mut self) {
         let _ = self.0.kill();
@@ -62,8 +75,11 @@ pub(crate) fn ask(address: &str, path: &str) -> Option<String> {
 pub(crate) fn send(address: &str, head: &str, body: &str) -> Option<String> {
     let mut connection = TcpStream::connect(address).ok()?;
     let length = body.len();
-    write!(connection, "{head}host: x\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}")
-        .ok()?;
+    write!(
+        connection,
+        "{head}host: {address}\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
+    )
+    .ok()?;
     let mut answer = String::new();
     connection.read_to_string(&mut answer).ok()?;
     Some(answer)

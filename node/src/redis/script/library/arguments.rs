@@ -2,8 +2,8 @@
 
 use mlua::{Lua, LuaString, MultiValue, Value};
 
-use crate::redis::script::failure;
 use crate::redis::script::number::truncate;
+use crate::redis::script::{failure, limits};
 
 /// The arguments of a library function. Positions start at 1, as in Lua's messages.
 pub(super) struct Arguments<'a> {
@@ -26,6 +26,8 @@ impl<'a> Arguments<'a> {
     }
 
     pub(super) fn number(&self, position: usize) -> mlua::Result<f64> {
+        // Converting a long string is slow, and a function may get thousands of them.
+        limits::check(self.lua)?;
         self.lua.coerce_number(self.value(position))?.ok_or_else(|| self.wrong_type(position, "number"))
     }
 

@@ -7,6 +7,7 @@ use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 
 use super::{array_shape, check_buffer, define};
 use crate::redis::script::failure::located;
+use crate::redis::script::limits;
 use crate::redis::script::number::format_general;
 use crate::redis::script::values::as_number;
 
@@ -45,6 +46,7 @@ struct Encoder<'a> {
 
 impl Encoder<'_> {
     fn value(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
+        limits::check(self.lua)?;
         match value {
             Value::Nil | Value::LightUserData(_) => self.out.extend(b"null"),
             Value::Boolean(true) => self.out.extend(b"true"),
@@ -90,7 +92,7 @@ impl Encoder<'_> {
         if depth > DEPTH_MAX {
             return Err(located(self.lua, format!("Cannot serialise, excessive nesting ({depth})")));
         }
-        match array_shape(table)? {
+        match array_shape(self.lua, table)? {
             None | Some((0, _)) => self.object(table, depth),
             Some((length, count)) if length > SPARSE_LENGTH_MAX.max(2 * count) => {
                 Err(self.unsupported("table", "excessively sparse array"))
@@ -142,6 +144,7 @@ impl<'de> DeserializeSeed<'de> for Decoder<'_> {
     type Value = Value;
 
     fn deserialize<D: de::Deserializer<'de>>(self, parser: D) -> Result<Value, D::Error> {
+        limits::check(self.0).map_err(de::Error::custom)?;
         parser.deserialize_any(self)
     }
 }

@@ -5,6 +5,7 @@ use rmp::{Marker, decode, encode};
 
 use super::{RESULTS_MAX, array_shape, check_buffer, define};
 use crate::redis::script::failure::located;
+use crate::redis::script::limits;
 
 /// As in Redis, tables that are nested more deeply are encoded as nil.
 const ENCODED_DEPTH_MAX: usize = 16;
@@ -40,6 +41,7 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
 
 /// Lengths fit in `u32` because of the memory limit.
 fn pack(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
+    limits::check(lua)?;
     match value {
         Value::Boolean(value) => encode::write_bool(out, *value)?,
         Value::Integer(number) => _ = encode::write_sint(out, *number).map_err(mlua::Error::external)?,
@@ -59,7 +61,7 @@ fn pack(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Resu
 }
 
 fn pack_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
-    if let Some((length, _)) = array_shape(table)?.filter(|(length, count)| length == count) {
+    if let Some((length, _)) = array_shape(lua, table)?.filter(|(length, count)| length == count) {
         encode::write_array_len(out, length as u32).map_err(mlua::Error::external)?;
         return (1..=length).try_for_each(|index| pack(lua, &table.raw_get(index)?, depth, out));
     }
@@ -84,6 +86,7 @@ impl<'a> Decoder<'a> {
     }
 
     fn value(&mut self, depth: usize) -> mlua::Result<Value> {
+        limits::check(self.lua)?;
         if depth > DECODED_DEPTH_MAX {
             return Err(located(self.lua, "Input is nested too deeply."));
         }

@@ -4,15 +4,18 @@ mod arguments;
 mod bit;
 mod cjson;
 mod cmsgpack;
+mod pattern;
 mod random;
 mod redis;
+mod search;
 mod structs;
 
 use mlua::{IntoLuaMulti, Lua, Table};
 
-use super::{MEMORY_BYTES_MAX, failure};
+use super::{MEMORY_BYTES_MAX, failure, limits};
 use arguments::Arguments;
 pub(super) use random::reset;
+pub(super) use search::create as create_search;
 
 /// Limit on the values that one library function returns: mlua can reference only about 8,000 Lua objects.
 const RESULTS_MAX: usize = 4_000;
@@ -47,10 +50,11 @@ fn check_buffer(lua: &Lua, bytes: usize) -> mlua::Result<()> {
 }
 
 /// If all keys are positive integers, returns the highest key and the number of keys.
-fn array_shape(table: &Table) -> mlua::Result<Option<(usize, usize)>> {
+fn array_shape(lua: &Lua, table: &Table) -> mlua::Result<Option<(usize, usize)>> {
     let mut highest = 0;
     let mut count = 0;
     for entry in table.pairs::<mlua::Value, mlua::Value>() {
+        limits::check(lua)?;
         let Some(index) = entry?.0.as_usize().filter(|index| *index > 0) else { return Ok(None) };
         highest = highest.max(index);
         count += 1;

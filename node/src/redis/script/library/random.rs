@@ -4,6 +4,7 @@
 //! `math.randomseed` affects only the script that calls it.
 
 use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use mlua::{Lua, Table};
 
@@ -17,8 +18,10 @@ const SEED_LOW_BITS: u64 = 0x330E;
 const DEFAULT_SEED: u64 = 0x1234_ABCD;
 const OUTPUT_MAX: u64 = i32::MAX as u64;
 
+/// Shared by all threads, which come and go. Concurrent scripts may draw the same number.
+static UNSEEDED: AtomicU64 = AtomicU64::new(DEFAULT_SEED << 16 | SEED_LOW_BITS);
+
 thread_local! {
-    static UNSEEDED: Cell<u64> = const { Cell::new(DEFAULT_SEED << 16 | SEED_LOW_BITS) };
     static SEEDED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
@@ -50,11 +53,11 @@ pub(super) fn install(lua: &Lua, math: &Table) -> mlua::Result<()> {
 
 /// Returns a number in `[0, 1)`.
 fn next_fraction() -> f64 {
-    let previous = SEEDED.get().unwrap_or(UNSEEDED.get());
+    let previous = SEEDED.get().unwrap_or(UNSEEDED.load(Ordering::Relaxed));
     let state = previous.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & STATE_MASK;
     match SEEDED.get() {
         Some(_) => SEEDED.set(Some(state)),
-        None => UNSEEDED.set(state),
+        None => UNSEEDED.store(state, Ordering::Relaxed),
     }
     ((state >> 17) % OUTPUT_MAX) as f64 / OUTPUT_MAX as f64
 }

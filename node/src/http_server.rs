@@ -1,0 +1,114 @@
+//! Serves HTTP on the operations port, within limits. Anyone who reaches the port can connect to it.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{ConnectInfo, DefaultBodyLimit};
+use axum::http::{Request, StatusCode};
+use axum::response::{IntoResponse, Response};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use tokio::net::TcpListener;
+use tower::ServiceExt;
+
+use crate::env::{Connection, Spawn};
+use crate::transport::{EvictingSlots, Slot};
+
+/// How long a connection may take to send the headers of its next request.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a request may take after its headers, until the response starts.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+const HEADER_BYTES_MAX: usize = 64 << 10;
+/// No token is longer than 16 KiB.
+const BODY_BYTES_MAX: usize = 32 << 10;
+/// How long to wait after a failed accept.
+const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+
+/// Serves until the process ends.
+///
+/// # Errors
+/// The address is taken, or not this machine's.
+pub(crate) async fn serve(
+    address: &str,
+    connections_max: usize,
+    routes: Router,
+    spawn: &dyn Spawn,
+) -> io::Result<()> {
+    let listener = TcpListener::bind(address).await?;
+    let routes = routes.layer(DefaultBodyLimit::max(BODY_BYTES_MAX));
+    let slots = EvictingSlots::new(connections_max);
+    loop {
+        match listener.accept().await {
+            Ok((stream, from)) => {
+                let slot = slots.acquire().await;
+                spawn
+                    .spawn("http.connection", Box::pin(serve_connection(stream, from, slot, routes.clone())));
+            }
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept an HTTP connection");
+                tokio::time::sleep(ACCEPT_RETRY).await;
+            }
+        }
+    }
+}
+
+async fn serve_connection(stream: impl Connection, from: SocketAddr, slot: Slot, routes: Router) {
+    let service = service_fn(|mut request: Request<Incoming>| {
+        slot.touch();
+        request.extensions_mut().insert(ConnectInfo(from));
+        respond(routes.clone(), request)
+    });
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_TIMEOUT)
+        .max_buf_size(HEADER_BYTES_MAX)
+        .serve_connection(TokioIo::new(stream), service);
+    if let Some(Err(error)) = slot.evicted.run_until_cancelled(connection).await {
+        tracing::debug!(%from, %error, "an HTTP connection has failed");
+    }
+}
+
+async fn respond(routes: Router, request: Request<Incoming>) -> Result<Response, std::convert::Infallible> {
+    // Browsers set this header, and scripts cannot. They would attach a cookie or a cached password to such a request.
+    let site = request.headers().get("sec-fetch-site");
+    if !request.method().is_safe() && site.is_some_and(|site| site != "same-origin") {
+        return Ok((StatusCode::FORBIDDEN, "requests from other web pages are not allowed\n").into_response());
+    }
+    let response = tokio::time::timeout(REQUEST_TIMEOUT, routes.oneshot(request)).await;
+    response.unwrap_or_else(|_| Ok(StatusCode::REQUEST_TIMEOUT.into_response()))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn an_idle_or_slow_connection_is_closed() {
+        for (sent, status) in [
+            ("", ""),
+            ("POST / HTTP/1.1\r\nhost:", ""),
+            ("POST / HTTP/1.1\r\n\r\n", "HTTP/1.1 200"),
+            ("POST / HTTP/1.1\r\ncontent-length: 9\r\n\r\nslow", "HTTP/1.1 408"),
+        ] {
+            let (mut client, server) = tokio::io::duplex(1 << 10);
+            client.write_all(sent.as_bytes()).await.unwrap();
+            let routes = Router::new().route("/", axum::routing::post(async |body: String| body));
+            let served = serve_connection(
+                server,
+                ([127, 0, 0, 1], 1).into(),
+                EvictingSlots::new(1).acquire().await,
+                routes,
+            );
+            tokio::time::timeout(IDLE_TIMEOUT + REQUEST_TIMEOUT, served).await.expect(sent);
+            let mut response = String::new();
+            client.read_to_string(&mut response).await.unwrap();
+            assert_eq!(response.get(..12).unwrap_or_default(), status, "{sent}");
+        }
+    }
+}

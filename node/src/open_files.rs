@@ -1,0 +1,70 @@
+//! Keeps connections from using up the file descriptors that the storage and the links between nodes need.
+
+use crate::config::Config;
+
+/// No port gets fewer connections.
+const CONNECTIONS_MIN: usize = 16;
+
+/// Raises the process's limit as far as it may, and lowers the connection limits if they still do not fit.
+pub(crate) fn fit_connection_limits(config: &mut Config) {
+    if let Some(limit) = raise_limit()
+        && fit(config, limit)
+    {
+        tracing::warn!(
+            open_files_max = limit,
+            grpc = config.transport.connections_max,
+            redis = config.redis.connections_max,
+            http = config.api.http_connections_max,
+            "lowered the connection limits to fit the limit of open files; raise that with `ulimit -n` or LimitNOFILE="
+        );
+    }
+}
+
+#[cfg(target_os = "linux")]
+fn raise_limit() -> Option<usize> {
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+    let limit = getrlimit(Resource::Nofile);
+    let raised = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    usize::try_from(raised.map_or(limit.current, |()| limit.maximum)?).ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn raise_limit() -> Option<usize> {
+    None
+}
+
+/// Scales the limits of all ports by the same factor. Returns whether that was necessary.
+fn fit(config: &mut Config, open_files_max: usize) -> bool {
+    let mut limits = vec![&mut config.transport.connections_max];
+    limits.extend((!config.redis.listen.is_empty()).then_some(&mut config.redis.connections_max));
+    limits.extend((!config.api.health_listen.is_empty()).then_some(&mut config.api.http_connections_max));
+    // Handshakes and rejections take up to an eighth on top of a port's limit.
+    let needed = limits.iter().map(|limit| **limit).sum::<usize>() * 9 / 8;
+    let available = open_files_max - (open_files_max / 4).min(2_048);
+    if needed <= available {
+        return false;
+    }
+    for limit in limits {
+        *limit = (*limit * available / needed).max(CONNECTIONS_MIN).min(*limit);
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limits_shrink_only_if_they_do_not_fit() {
+        let mut config = Config::parse(&Config::default_text()).unwrap();
+        config.redis.listen = "127.0.0.1:1".to_owned();
+        config.api.health_listen = "127.0.0.1:2".to_owned();
+        let mut fitted = |open_files_max| {
+            fit(&mut config, open_files_max);
+            [config.transport.connections_max, config.redis.connections_max, config.api.http_connections_max]
+        };
+        assert_eq!(fitted(65_536), [10_000, 10_000, 1_024]);
+        assert_eq!(fitted(512), [162, 162, 16]);
+    }
+}

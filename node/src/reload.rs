@@ -1,0 +1,133 @@
+//! Reloads certificates, CRLs, grants and passwords when their files change, and on SIGHUP.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use zeroize::Zeroizing;
+
+use crate::access::{Access, Grants};
+use crate::config::Config;
+use crate::env::Environment;
+use crate::security::{NodeTls, Passwords, TlsFiles, WARNING_DAYS};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// A changed file must stay the same for this long. Editors empty a file first, and empty grants would close every stream.
+const SETTLE_TIME: Duration = Duration::from_millis(100);
+const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// Hashes of the files' contents.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Snapshot {
+    tls: blake3::Hash,
+    grants: blake3::Hash,
+}
+
+impl Snapshot {
+    /// Take it before the files are loaded, so that no change in between is missed.
+    pub(crate) fn take(config: &Config) -> Self {
+        let TlsFiles { cert_file, key_file, ca_file, crl_file } = &config.tls;
+        Self {
+            tls: hash([cert_file, key_file, ca_file].into_iter().chain(crl_file)),
+            grants: hash([&config.access.grants_file]),
+        }
+    }
+}
+
+fn hash<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> blake3::Hash {
+    let mut hasher = blake3::Hasher::new();
+    for content in paths.into_iter().map(|path| std::fs::read(path).map(Zeroizing::new)) {
+        hasher.update(&[u8::from(content.is_ok())]).update(content.as_ref().map_or(&[], |content| content));
+    }
+    hasher.finalize()
+}
+
+pub(crate) struct Reloader {
+    pub(crate) config: Config,
+    pub(crate) env: Environment,
+    pub(crate) tls: NodeTls,
+    pub(crate) access: Arc<Access>,
+    pub(crate) passwords: Vec<Arc<Passwords>>,
+    /// Asks for a reload now, whether or not anything has changed.
+    pub(crate) requests: Arc<Notify>,
+}
+
+impl Reloader {
+    /// Runs until the runtime ends. A file that is unusable changes nothing.
+    pub(crate) async fn run(self, mut loaded: Snapshot) -> Option<()> {
+        let reloader = Arc::new(self);
+        let mut next_warning = Duration::ZERO;
+        loop {
+            reloader.warn_of_expiry(&mut next_warning);
+            let is_requested =
+                tokio::time::timeout(POLL_INTERVAL, reloader.requests.notified()).await.is_ok();
+            let mut current = reloader.blocking(|this| Snapshot::take(&this.config)).await?;
+            let mut previous = loaded;
+            while current != previous && !is_requested {
+                tokio::time::sleep(SETTLE_TIME).await;
+                previous = current;
+                current = reloader.blocking(|this| Snapshot::take(&this.config)).await?;
+            }
+            let reload = move |this: &Self| {
+                if is_requested || current.tls != loaded.tls {
+                    this.reload_tls();
+                }
+                if current.grants != loaded.grants {
+                    this.reload_grants();
+                }
+                this.passwords.iter().for_each(|passwords| passwords.reload());
+            };
+            reloader.blocking(reload).await?;
+            loaded = current;
+        }
+    }
+
+    async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> Option<T> {
+        let reloader = self.clone();
+        self.env.spawn.run_blocking(move || work(&reloader)).await
+    }
+
+    fn reload_tls(&self) {
+        let node = &self.config.node;
+        match NodeTls::load(&self.config.tls, &node.cluster_id, &node.identity(), self.env.clock.clone()) {
+            Ok(renewed) => {
+                self.tls.renew(&renewed);
+                tracing::info!(
+                    days_left = self.tls.days_left(),
+                    "certificates were read again; new connections use them"
+                );
+            }
+            Err(error) => {
+                tracing::warn!(%error, "the certificate files have changed and cannot be used; the old ones stay in use");
+            }
+        }
+    }
+
+    fn reload_grants(&self) {
+        match Grants::read(&self.config.access.grants_file) {
+            Ok(grants) => {
+                self.access.renew(grants);
+                tracing::info!("the grants have changed and are in force");
+            }
+            Err(error) => {
+                tracing::error!(%error, "the grants have changed and cannot be used; the old ones stay in force");
+            }
+        }
+    }
+
+    fn warn_of_expiry(&self, next_warning: &mut Duration) {
+        let now = self.env.clock.monotonic();
+        let days_left = self.tls.days_left();
+        if days_left < WARNING_DAYS && now >= *next_warning {
+            *next_warning = now + EXPIRY_WARNING_INTERVAL;
+            tracing::warn!(
+                days_left,
+                "the certificate of this node expires soon: put a new one in its place"
+            );
+        }
+    }
+}
