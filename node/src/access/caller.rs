@@ -11,7 +11,7 @@ use super::{Access, Counted, DONE, Grants, Role, printable};
 use crate::audit::Entry;
 use crate::status::{Failure, Reason};
 
-/// Who makes a call.
+/// The sender of a request.
 #[derive(Clone)]
 pub struct Caller {
     pub(super) access: Arc<Access>,
@@ -21,16 +21,16 @@ pub struct Caller {
 }
 
 impl Caller {
-    /// The client's name; none of a node.
+    /// The client's name; `None` for a node.
     #[must_use]
     pub fn name(&self) -> Option<&str> {
         self.client.as_deref()
     }
 
-    /// Lets a call go on if its client may make it in the namespace, and calls no faster than it may.
+    /// Checks the client's grant for the namespace, and its rate limit.
     ///
     /// # Errors
-    /// It may not, or not now.
+    /// The grant is missing, or the rate limit is exceeded.
     pub fn admit(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
         let Some((client, grants)) = self.judged() else { return Ok(()) };
         self.check_grant(client, &grants, method, role, namespace)?;
@@ -106,7 +106,7 @@ impl Caller {
         Err(self.access.refused(client, method, role, Some(namespace)))
     }
 
-    /// A place for a call that has to wait, if the client has a limit of those.
+    /// Counts a waiting request against the client's concurrency limit, if it has one.
     pub(crate) fn enter(&self) -> Result<Option<Counted>, Failure> {
         let Some((client, grants)) = self.judged() else { return Ok(None) };
         let Some((usage, most)) = self.usage.as_ref().zip(grants.calls_under_way_max(client)) else {
@@ -118,11 +118,10 @@ impl Caller {
         })
     }
 
-    /// Lets the client make a session if its namespace may have one more at this node. `held` tells how many it has, and
-    /// how many bytes they take.
+    /// Checks the namespace's quota for a new session. `held` returns its sessions and bytes at this node.
     ///
     /// # Errors
-    /// It may not.
+    /// The namespace is full.
     pub fn admit_session(&self, namespace: &str, held: impl FnOnce() -> (u64, u64)) -> Result<(), Failure> {
         let Some((client, grants)) = self.judged() else { return Ok(()) };
         let Some(Quota { sessions_max, bytes_max, .. }) = grants.quota(namespace) else { return Ok(()) };
@@ -137,10 +136,10 @@ impl Caller {
         Err(failure)
     }
 
-    /// The line of a call in the audit log, to be given to [`Self::ended`]; none if it is not to be there.
+    /// Starts a request's audit line, for [`Self::ended`]; `None` if the request is not audited.
     ///
     /// # Errors
-    /// It is to be there, and the log cannot be written.
+    /// The request is audited, and the log cannot be written.
     pub fn begin(&self, method: &str, namespace: &str) -> Result<Option<Entry>, Failure> {
         let (Some(audit), Some(method)) = (&self.access.audit, audited(method)) else { return Ok(None) };
         audit.admit()?;
@@ -149,7 +148,7 @@ impl Caller {
         Ok(Some(Entry { client, method, namespace, ..Entry::default() }))
     }
 
-    /// Writes the line of a call that has its answer; `failed` names why it has failed.
+    /// Writes a completed request's audit line; `failed` is its error reason.
     pub fn ended(&self, entry: Option<Entry>, failed: Option<&str>) {
         if let Some(entry) = entry {
             self.access.record(Entry { outcome: failed.unwrap_or(DONE).to_owned(), ..entry });
@@ -162,7 +161,7 @@ impl Caller {
         self.judged().is_none_or(|(client, grants)| grants.sees(client, namespace))
     }
 
-    /// The client and the grants that it is judged by; none if it may do everything.
+    /// The client and the grants that apply to it; `None` if it is unrestricted.
     fn judged(&self) -> Option<(&str, Arc<Grants>)> {
         let client = self.client.as_deref().filter(|_| self.access.has_grants.load(Ordering::Acquire))?;
         Some((client, self.access.grants.read().clone()?))
