@@ -103,7 +103,8 @@ function string.gsub(text, pattern, replacement, count_max)
         count, from = count + 1, after(first, last)
         return true
     end
-    while count + 1 <= count_max and from <= #text + 1 and replace(search.next(text, pattern, from, true)) do end
+    while count + 1 <= count_max and from <= #text + 1
+        and replace(search.next(text, pattern, from, true, kind == 'table')) do end
     return concat(pieces) .. sub(text, copied + 1), count
 end
 

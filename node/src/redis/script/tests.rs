@@ -190,6 +190,12 @@ fn c_loops_that_allocate_nothing_are_guarded() {
     assert_fails(&"do end ".repeat(40_000), "at most 262144 bytes");
 }
 
+#[test]
+fn a_replacement_table_ignores_an_unfinished_later_capture() {
+    assert_eq!(eval("return {ok = (''):gsub('()(', {'x'})}"), "+x");
+    assert_fails("(''):gsub('()(', tostring)", "unfinished capture");
+}
+
 const PATTERN: &str = r"(a|b|1| |\.|\*|\+|-|\?|\(|\)|\(\)|\(\.-\)|\(a\*\)|\[|\]|\[\^a\]|\[a-c\]|\^|\$|%|%[adlpsuwxzcSW12]|%bab|%f\[a\]|\\000){0,6}";
 
 proptest! {

@@ -20,11 +20,14 @@ pub(in crate::redis::script) fn create(lua: &Lua) -> mlua::Result<Table> {
         search(lua, arguments, true, |_, captures| captures.values(true))
     })?;
     define(lua, &library, "gsub", substitute)?;
-    // For `gmatch` and `gsub`. Its fourth argument says whether `^` anchors.
+    // For `gmatch` and `gsub`. Its fourth argument says whether `^` anchors. The fifth asks for only the first capture:
+    // a replacement table needs no other, so Lua does not report an unfinished one.
     define(lua, &library, "next", |lua, arguments| {
         let may_anchor = arguments.value(4) == Value::Boolean(true);
         search(lua, arguments, may_anchor, |found, captures| {
-            Ok(with_positions(found, captures.values(true)?))
+            let is_first_only = arguments.value(5) == Value::Boolean(true);
+            let values = if is_first_only { captures.first(1) } else { captures.values(true) };
+            Ok(with_positions(found, values?))
         })
     })?;
     Ok(library)
@@ -131,11 +134,15 @@ impl Captures<'_> {
     }
 
     fn values(&self, at_least_one: bool) -> mlua::Result<MultiValue> {
+        self.first(self.captures.len().max(at_least_one.into()))
+    }
+
+    fn first(&self, count: usize) -> mlua::Result<MultiValue> {
         let value = |index| match self.get(index)? {
             Ok(text) => self.lua.create_string(text).map(Value::String),
             Err(position) => Ok(Value::Number(position as f64)),
         };
-        (0..self.captures.len().max(at_least_one.into())).map(value).collect()
+        (0..count).map(value).collect()
     }
 
     /// Appends a replacement string, with `%0` to `%9` filled in.
