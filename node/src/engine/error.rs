@@ -1,7 +1,6 @@
 //! What the engine refuses, and why.
 
 use super::step::StepError;
-use crate::session::Partition;
 use crate::store::StoreError;
 
 /// Why a call on the engine failed. Nothing was changed, unless the variant says otherwise.
@@ -37,14 +36,6 @@ impl EngineError {
     pub(super) fn not_ready(detail: impl Into<String>) -> Self {
         Self::NotReady { detail: detail.into() }
     }
-}
-
-/// The log no longer reaches back to what was asked for: transfer full states.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the log of partition {} is truncated", partition.0)]
-pub struct Truncated {
-    /// Of which partition.
-    pub partition: Partition,
 }
 
 /// A node has not yet seen what a causal token names.

@@ -52,12 +52,12 @@ pub use command::{
 };
 pub use config::EngineConfig;
 pub use digest::PartitionDigest;
-pub use error::{EngineError, NotYet, Truncated};
+pub use error::{EngineError, NotYet};
 pub use feeds::{Beyond, CommitFeed, KeyFeed};
 pub use log::{LogEntry, LogPlace};
 pub use population::Tally;
 pub(crate) use read::PREFETCH_CALLS;
-pub use read::Record;
+pub use read::{LogPage, LogRange, Record};
 pub use remote::{Applied, Covered, Gap, Refused};
 pub use stats::EngineStats;
 pub(crate) use step::DELETED;

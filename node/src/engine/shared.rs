@@ -19,6 +19,7 @@ use super::partition::{GlobalFilter, PartitionState};
 use super::population::Population;
 use super::remote::deferred::Deferred;
 use super::stats::Counters;
+use super::write::throttle::Throttle;
 use crate::env::Environment;
 use crate::session::{DecodeLimits, Hlc, Key, Partition};
 use crate::store::Store;
@@ -65,6 +66,7 @@ pub(super) struct Shared {
     pub(super) eviction_hand: AtomicUsize,
     pub(super) reads: Mutex<Reads>,
     pub(super) counters: Counters,
+    pub(super) throttle: Throttle,
     pub(super) population: Mutex<Population>,
     pub(super) checkpoint_wanted: Notify,
     pub(super) checkpointed: Notify,

@@ -10,6 +10,7 @@ pub(super) struct Counters {
     pub(super) refused_entries: AtomicU64,
     pub(super) corrupt_records: AtomicU64,
     pub(super) disk_reads: AtomicU64,
+    pub(super) throttled_writes: AtomicU64,
     pub(super) lapsed_sessions: AtomicU64,
     pub(super) expired_sessions: AtomicU64,
 }
@@ -37,6 +38,8 @@ pub struct EngineStats {
     pub corrupt_records: u64,
     /// Records read from the disk since the start.
     pub disk_reads: u64,
+    /// Writes that have waited for the replicas of this region since the start.
+    pub throttled_writes: u64,
     /// Sessions that this node has ended for being idle since the start.
     pub lapsed_sessions: u64,
     /// Sessions that this node has removed at their absolute deadline since the start, though
@@ -59,6 +62,7 @@ impl Engine {
             corrupt_records: shared.counters.corrupt_records.load(Ordering::Relaxed),
             refused_entries: shared.counters.refused_entries.load(Ordering::Relaxed),
             disk_reads: shared.counters.disk_reads.load(Ordering::Relaxed),
+            throttled_writes: shared.counters.throttled_writes.load(Ordering::Relaxed),
             lapsed_sessions: shared.counters.lapsed_sessions.load(Ordering::Relaxed),
             expired_sessions: shared.counters.expired_sessions.load(Ordering::Relaxed),
             ..EngineStats::default()

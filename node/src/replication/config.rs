@@ -11,6 +11,8 @@ pub struct ReplicationConfig {
     pub buffer_bytes_max: usize,
     /// Bytes of entries sent and not yet confirmed: the flow-control window.
     pub in_flight_bytes_max: usize,
+    /// Bytes that a node of the same region has not acknowledged, beyond which local writes wait.
+    pub backlog_bytes_max: usize,
     /// Bytes of one batch before compression. Must exceed the largest fragment.
     pub batch_bytes_max: usize,
     /// Entries in one batch.
@@ -54,6 +56,7 @@ impl Default for ReplicationConfig {
         Self {
             buffer_bytes_max: 16 << 20,
             in_flight_bytes_max: 4 << 20,
+            backlog_bytes_max: 512 << 10,
             batch_bytes_max: 1 << 20,
             batch_entries_max: 16_384,
             compress_bytes_min: 512,
@@ -111,6 +114,7 @@ impl ReplicationConfig {
         within("batch_bytes_max", self.batch_bytes_max as u64, 64 << 10, 16 << 20)?;
         within("transfer_chunk_bytes_max", self.transfer_chunk_bytes_max as u64, 4 << 10, 2 << 20)?;
         within("forward_bytes_max", self.forward_bytes_max as u64, 64 << 10, 1 << 30)?;
+        within("backlog_bytes_max", self.backlog_bytes_max as u64, 4 << 10, 1 << 32)?;
         let batch = self.batch_bytes_max as u64;
         within("in_flight_bytes_max", self.in_flight_bytes_max as u64, batch, 1 << 30)?;
         within("buffer_bytes_max", self.buffer_bytes_max as u64, self.in_flight_bytes_max as u64, 1 << 32)

@@ -1,6 +1,7 @@
 //! The engine as replication sees it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -12,7 +13,8 @@ use super::replica::{
     AppliedBatch, Commits, FullState, KeysToAsk, NewEntries, Replica, ReplicaError, SyncReports,
 };
 use crate::engine::{
-    ClockVerdict, CommitFeed, Covered, Engine, EngineError, Gap, KeyFeed, LogEntry, Record, StepError,
+    ClockVerdict, CommitFeed, Covered, Engine, EngineError, Gap, KeyFeed, LogEntry, LogPage, LogRange,
+    Record, StepError,
 };
 use crate::env::Environment;
 use crate::membership::{Change, Members, MembershipWatch};
@@ -160,14 +162,12 @@ impl Replica for Engine {
         Ok(Self::synced(self).await?)
     }
 
-    async fn entries_after(
-        &self,
-        partition: Partition,
-        origin: Origin,
-        seq: u64,
-        bytes_max: usize,
-    ) -> Option<Vec<LogEntry>> {
-        Self::entries_after(self, partition, origin, seq, bytes_max).await.ok()
+    async fn read_log(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage {
+        Self::read_log(self, ranges, bytes_max).await
+    }
+
+    fn throttle(&self, until: Duration) {
+        Self::throttle(self, until);
     }
 
     async fn merge_states(

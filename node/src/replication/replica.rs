@@ -1,12 +1,13 @@
 //! What replication needs of the node's engine.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::core::{ClockBounds, Held};
-use crate::engine::{ClockVerdict, Covered, Gap, LogEntry};
+use crate::engine::{ClockVerdict, Covered, Gap, LogEntry, LogPage, LogRange};
 use crate::session::{Dot, Key, Origin, Partition, ReplicaId, VersionVector};
 
 /// The engine could not do it, for example because its disk failed.
@@ -114,15 +115,11 @@ pub trait Replica: Held + Send + Sync + 'static {
     /// Waits until everything applied so far survives a power loss.
     async fn synced(&self) -> Result<(), ReplicaError>;
 
-    /// An origin's logged entries after `seq`, ascending, at least one if there
-    /// are any, else about `bytes_max` at most. `None`: the log begins later.
-    async fn entries_after(
-        &self,
-        partition: Partition,
-        origin: Origin,
-        seq: u64,
-        bytes_max: usize,
-    ) -> Option<Vec<LogEntry>>;
+    /// Reads about `bytes_max` of the ranges from the log; at least one entry if there is any.
+    async fn read_log(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage;
+
+    /// Makes local writes wait until a time on the monotonic clock. Zero releases them.
+    fn throttle(&self, until: Duration);
 
     /// Merges full states; a vector that they cover the partition to is advanced to once they are merged.
     async fn merge_states(

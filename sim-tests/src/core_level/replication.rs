@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sojourn_node::engine::LogEntry;
-use sojourn_node::replication::core::{Effect, Event, LogRead};
-use sojourn_node::replication::{NewEntries, Replica};
+use sojourn_node::replication::NewEntries;
+use sojourn_node::replication::core::{Effect, Event};
 use sojourn_node::session::{DecodeLimits, ReplicaId, Root, Session};
 
 use super::links::Frame;
@@ -43,20 +43,20 @@ impl World {
                     self.after_us_at(at, 0, move |world| world.close(link.conn, link.side));
                 }
             }
-            Effect::ReadLog { peer, link, partition, origin, after, bytes_max } => {
+            Effect::ReadLog { peer, link, ranges, bytes_max } => {
                 let Some(run) = self.running(at) else { return };
                 let engine = run.shared.engine.clone();
-                let read = async move {
-                    Replica::entries_after(&*engine, partition, origin, after, bytes_max).await
-                };
-                self.run_at(at, read, move |world, entries| {
-                    let outcome = match entries {
-                        Some(entries) => LogRead::Entries(entries.into_iter().map(Arc::new).collect()),
-                        None => LogRead::Truncated,
-                    };
-                    let event = Event::LogRead { peer, link, range: (partition, origin), outcome };
-                    world.after_us_at(at, 0, move |world| world.handle(at, event));
+                let read = async move { engine.read_log(&ranges, bytes_max).await };
+                self.run_at(at, read, move |world, page| {
+                    world.after_us_at(at, 0, move |world| {
+                        world.handle(at, Event::LogRead { peer, link, page })
+                    });
                 });
+            }
+            Effect::Throttle { until } => {
+                if let Some(run) = self.running(at) {
+                    run.shared.engine.throttle(until);
+                }
             }
             Effect::CompareRecords(partitions) => self.compare_records(at, partitions),
             Effect::Release(partitions) => {

@@ -230,6 +230,7 @@ pub(super) fn replication_config(shape: &Shape) -> ReplicationConfig {
     let buffer_bytes_max = shape.buffer_bytes_max;
     ReplicationConfig {
         buffer_bytes_max,
+        backlog_bytes_max: default.backlog_bytes_max.min(buffer_bytes_max / 2),
         transfer_chunk_bytes_max: shape.transfer_chunk_bytes_max.unwrap_or(default.transfer_chunk_bytes_max),
         in_flight_bytes_max: default.in_flight_bytes_max.min(buffer_bytes_max / 2),
         batch_bytes_max: default.batch_bytes_max.min(buffer_bytes_max / 4).max(64 << 10),

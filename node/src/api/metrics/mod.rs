@@ -149,6 +149,11 @@ impl Metrics {
             "Records found damaged on the disk",
             float(stats.corrupt_records),
         );
+        page.counter(
+            "sojourn_throttled_writes",
+            "Writes that waited because a replica in this region had too large a backlog",
+            float(stats.throttled_writes),
+        );
     }
 
     fn replication(&self, page: &mut Page, membership: &Membership) {

@@ -20,6 +20,7 @@ use crate::engine::partition::{KeyRange, PartitionState};
 use crate::engine::remote::deferred::Deferred;
 use crate::engine::shared::{Cell, Shared};
 use crate::engine::stats::Counters;
+use crate::engine::write::throttle::Throttle;
 use crate::engine::{Engine, EngineConfig};
 use crate::env::{Clock, Environment};
 use crate::session::hlc::from_wall_ms;
@@ -69,6 +70,7 @@ impl Engine {
             eviction_hand: AtomicUsize::new(0),
             reads: Mutex::default(),
             counters: Counters::default(),
+            throttle: Throttle::default(),
             population: Mutex::default(),
             checkpoint_wanted: Notify::new(),
             checkpointed: Notify::new(),

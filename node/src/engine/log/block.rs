@@ -8,6 +8,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::engine::codec::{Malformed, put_bytes, put_number, put_origin};
+use crate::session::codec::is_revocation;
 use crate::session::{Dot, Key, Origin, ReplicaId, varint};
 use crate::telemetry::TraceParent;
 
@@ -47,6 +48,12 @@ impl LogEntry {
         self.view().bytes()
     }
 
+    /// Whether it may overtake bulk data: it is a revocation, or its writer waits for it. Global logouts always wait.
+    #[must_use]
+    pub fn is_urgent(&self) -> bool {
+        self.ack || is_revocation(&self.fragment)
+    }
+
     pub(in crate::engine) fn view(&self) -> EntryView<'_> {
         let &Self { origin, seq, key, ack, ref fragment, .. } = self;
         EntryView { origin, seq, key, ack, fragment }
@@ -75,7 +82,7 @@ impl<'a> EntryView<'a> {
     }
 
     /// As [`LogEntry::bytes`].
-    pub(super) fn bytes(&self) -> usize {
+    pub(in crate::engine) fn bytes(&self) -> usize {
         self.fragment.len() + ENTRY_BYTES
     }
 

@@ -111,13 +111,6 @@ impl Index {
         })
     }
 
-    /// The runs that hold what follows `seq`, without a hole; none if it begins with one.
-    pub(in crate::engine) fn after(&self, origin: &Origin, mut seq: u64, runs_max: usize) -> Vec<Run> {
-        let Some(next) = seq.checked_add(1) else { return Vec::new() };
-        let follows = |run: &Run| run.first - 1 == std::mem::replace(&mut seq, run.last);
-        self.runs(origin, next).take_while(follows).take(runs_max).collect()
-    }
-
     /// The first run that holds `seq` or what comes after it, from there on.
     pub(in crate::engine) fn from(&self, origin: &Origin, seq: u64) -> Option<Run> {
         self.runs(origin, seq).next()
@@ -158,11 +151,9 @@ mod tests {
         for (seq, block) in [(1, 1), (2, 1), (5, 1), (3, 2)] {
             add(&mut index, seq, block);
         }
-        assert_eq!(index.after(&ORIGIN, 0, 9).last().map(|run| run.last), Some(3));
-        assert_eq!(index.after(&ORIGIN, 3, 9), []);
+        assert_eq!(index.from(&ORIGIN, 4).map(|run| run.first), Some(5));
         add(&mut index, 4, 3);
-        let runs = index.after(&ORIGIN, 1, 9);
-        let blocks: Vec<_> = runs.iter().map(|run| (run.first, run.last, run.block)).collect();
+        let blocks: Vec<_> = index.runs(&ORIGIN, 2).map(|run| (run.first, run.last, run.block)).collect();
         assert_eq!(blocks, [(2, 2, 1), (3, 3, 2), (4, 4, 3), (5, 5, 1)]);
     }
 
@@ -173,8 +164,6 @@ mod tests {
             add(&mut index, seq, seq / 3);
         }
         index.forget_before(1);
-        assert_eq!(index.after(&ORIGIN, 0, 9), []);
-        assert_eq!(index.after(&ORIGIN, 2, 9).len(), 2);
         let from = |seq| index.from(&ORIGIN, seq).map(|run| (run.first, run.last));
         assert_eq!((from(1), from(4), from(7)), (Some((3, 5)), Some((4, 5)), None));
     }

@@ -9,5 +9,6 @@ mod scan;
 mod summary;
 mod wait;
 
+pub use entries::{LogPage, LogRange};
 pub(crate) use prefetch::PREFETCH_CALLS;
 pub use record::Record;

@@ -1,6 +1,7 @@
 //! Tests of the engine as a whole, on a simulated disk.
 
 mod ahead;
+mod catch_up;
 mod clock;
 mod convergence;
 mod deltas;
@@ -212,4 +213,22 @@ async fn all_entries(engine: &Engine) -> Vec<LogEntry> {
         }
     }
     entries
+}
+
+impl Engine {
+    /// One page of one origin's entries. An error if the log is truncated.
+    async fn entries_after(
+        &self,
+        partition: Partition,
+        origin: Origin,
+        after: u64,
+        bytes_max: usize,
+    ) -> Result<Vec<LogEntry>, &'static str> {
+        let page = self.read_log(&[LogRange { partition, origin, after, until: u64::MAX }], bytes_max).await;
+        if page.entries.is_empty() && !page.truncated.is_empty() {
+            Err("truncated")
+        } else {
+            Ok(page.entries)
+        }
+    }
 }

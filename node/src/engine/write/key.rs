@@ -24,7 +24,7 @@ impl Engine {
     ) -> Result<Option<Logged>, EngineError> {
         let shared = &self.shared;
         let (partition, cell) = shared.cell_of(&key)?;
-        if !shared.has_room() {
+        if !shared.has_room() || shared.throttled_for(partition, command).is_some() {
             return Ok(None);
         }
         let action = if let Command::Key(write) = command { &write.action } else { &KeyAction::Change };
@@ -59,8 +59,9 @@ impl Engine {
         Ok(Some(logged))
     }
 
-    /// Waits until the log has room, and loads the record into memory.
-    pub(crate) async fn prepare_write(&self, key: Key) -> Result<(), EngineError> {
+    /// Waits until the log and the region's replicas have room, and loads the record into memory.
+    pub(crate) async fn prepare_write(&self, key: Key, command: &Command) -> Result<(), EngineError> {
+        self.shared.wait_for_replicas(self.partition(&key), command).await;
         self.shared.wait_for_room().await?;
         self.read(key).await.map(drop)
     }

@@ -8,6 +8,7 @@ mod check;
 mod commit;
 mod key;
 mod stamp;
+pub(super) mod throttle;
 
 use std::sync::Arc;
 
@@ -95,6 +96,7 @@ impl Engine {
     ) -> Result<Committed, EngineError> {
         let shared = &self.shared;
         let (partition, cell) = shared.cell_of(&key)?;
+        shared.wait_for_replicas(partition, &command).await;
         shared.wait_for_room().await?;
         let mut loaded = None;
         let (committed, block) = loop {
@@ -123,7 +125,7 @@ impl Engine {
     ) -> Option<(Committed, Option<u64>)> {
         let shared = &self.shared;
         let (partition, cell) = shared.cell_of(&key).ok()?;
-        if !shared.has_room() {
+        if !shared.has_room() || shared.throttled_for(partition, command).is_some() {
             return None;
         }
         let attempt = shared.with(cell, |state| shared.commit(state, key, command, options, None));

@@ -1,89 +1,93 @@
-//! Feeding a peer from the log, a bounded piece at a time.
+//! Feeds a peer from the log, one bounded page at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::link::{Outbound, Range, Reading, cost_bytes};
-use super::{Context, Core, Effect, LogRead, Message};
-use crate::engine::LogEntry;
+use super::link::{Outbound, Range, cost_bytes};
+use super::{Context, Core, Effect, Message};
+use crate::engine::{LogEntry, LogPage, LogRange};
 use crate::session::{Origin, Partition, ReplicaId};
 
 impl Core {
-    /// Asks for the next piece if the window has room; at most one read a peer is under way.
+    /// Requests the next page if the window has room. At most one read per peer is in flight.
     pub(super) fn read_log(&mut self, peer: ReplicaId, context: &mut Context<'_>) {
         let config = &self.config;
         let Some(link) = self.peers.get_mut(&peer).and_then(|peer| peer.link.as_mut()) else { return };
-        let Some((&(partition, origin), range)) = link.catch_up.first_key_value() else {
+        if link.catch_up.is_empty() {
             link.lagging_since = None;
             return;
-        };
+        }
         let room = config.in_flight_bytes_max.saturating_sub(link.in_flight_bytes);
-        // Small pieces would cost more reads than they are worth: wait for confirmations.
-        let wanted = config.batch_bytes_max.min(config.in_flight_bytes_max / 2);
-        let full = link.buffered_bytes() + wanted > config.buffer_bytes_max;
-        if link.reading.is_some() || room < wanted || full {
+        // Small pages would cost more reads than they are worth: wait for acknowledgments.
+        let bytes_max = config.batch_bytes_max.min(config.in_flight_bytes_max / 2);
+        let is_full = link.buffered_bytes() + bytes_max > config.buffer_bytes_max;
+        if link.reading_bytes.is_some() || room < bytes_max || is_full {
             return;
         }
-        link.reading = Some(Reading { reserved_bytes: wanted, until: range.until });
-        let (after, link) = (range.after, link.id);
-        context.effects.push(Effect::ReadLog { peer, link, partition, origin, after, bytes_max: wanted });
+        link.reading_bytes = Some(bytes_max);
+        let range = |(&(partition, origin), range): (&(Partition, Origin), &Range)| LogRange {
+            partition,
+            origin,
+            after: range.after,
+            until: range.until,
+        };
+        let ranges = link.catch_up.iter().map(range).collect();
+        context.effects.push(Effect::ReadLog { peer, link: link.id, ranges, bytes_max });
     }
 
-    /// The log has answered.
-    pub(super) fn log_read(
-        &mut self,
-        peer: ReplicaId,
-        id: u64,
-        range: (Partition, Origin),
-        outcome: LogRead,
-        context: &mut Context<'_>,
-    ) {
-        let Some(link) = self.link(peer, id) else { return };
-        let Some(reading) = link.reading.take() else { return };
-        match outcome {
-            LogRead::Truncated => {
-                link.catch_up.retain(|(partition, _), _| *partition != range.0);
-                if !planted!(TruncationIsNotTold) {
-                    context.send(peer, Message::LogTruncated(vec![range.0]));
-                }
+    /// Sends a page that the log has returned.
+    pub(super) fn log_read(&mut self, to: ReplicaId, id: u64, page: LogPage, context: &mut Context<'_>) {
+        if self.link(to, id).and_then(|link| link.reading_bytes.take()).is_none() {
+            return;
+        }
+        self.feed(to, page.entries, context);
+        let Some(link) = self.link(to, id) else { return };
+        for (key, reached) in page.reached {
+            let Some(range) = link.catch_up.get_mut(&key) else { continue };
+            range.after = range.after.max(reached);
+            if range.after >= range.until {
+                link.catch_up.remove(&key);
             }
-            LogRead::Entries(entries) => self.feed(peer, range, reading, entries, context),
         }
-        self.flush(peer, context);
+        // Under constant writes some range is always open, so a lagging peer would otherwise never be pushed to again.
+        if !page.is_full {
+            link.lagging_since = None;
+        }
+        if !page.truncated.is_empty() {
+            link.catch_up.retain(|(partition, _), _| !page.truncated.contains(partition));
+            if !planted!(TruncationIsNotTold) {
+                context.send(to, Message::LogTruncated(page.truncated));
+            }
+        }
+        self.flush(to, context);
     }
 
-    fn feed(
-        &mut self,
-        to: ReplicaId,
-        key: (Partition, Origin),
-        reading: Reading,
-        entries: Vec<Arc<LogEntry>>,
-        context: &mut Context<'_>,
-    ) {
+    fn feed(&mut self, to: ReplicaId, entries: Vec<LogEntry>, context: &mut Context<'_>) {
+        let count = self.topology.partition_count();
         let Some(peer) = self.peers.get_mut(&to) else { return };
-        let known = peer.delivered.get(&key.0).map_or(0, |vector| vector.get(&key.1));
+        let mut outbound = Vec::with_capacity(entries.len());
+        for entry in entries {
+            let partition = entry.key.partition(count);
+            let range = peer.link.as_ref().and_then(|link| link.catch_up.get(&(partition, entry.origin)));
+            if let Some(&Range { relay, since, .. }) = range
+                && !peer.covers(partition, entry.origin, entry.seq)
+            {
+                outbound.push(Outbound { entry: Arc::new(entry), relay, since });
+            }
+        }
         let Some(link) = &mut peer.link else { return };
-        let Some(range) = link.catch_up.get_mut(&key) else { return };
-        let (relay, since) = (range.relay, range.since);
-        match entries.last() {
-            Some(last) => range.after = range.after.max(last.seq),
-            // Nothing more in the log, unless it was written after the log was read.
-            None if range.until <= reading.until => range.after = range.until,
-            None => {}
-        }
-        if range.after >= range.until {
-            link.catch_up.remove(&key);
-        }
-        let entries: Vec<_> = entries.into_iter().filter(|entry| entry.seq > known).collect();
-        for entry in &entries {
-            link.sent(Outbound { entry: entry.clone(), relay, since });
-        }
-        for batch in batches(entries, self.config.batch_bytes_max, self.config.batch_entries_max) {
-            context.effects.push(Effect::SendEntries { to, entries: batch, relay });
+        // A batch has one relay flag. The sort is stable, so each range stays in order.
+        outbound.sort_by_key(|outbound| outbound.relay);
+        for alike in outbound.chunk_by(|one, next| one.relay == next.relay) {
+            alike.iter().for_each(|outbound| link.sent(outbound.clone()));
+            let relay = alike.iter().any(|outbound| outbound.relay);
+            for entries in batches(alike, self.config.batch_bytes_max, self.config.batch_entries_max) {
+                context.effects.push(Effect::SendEntries { to, entries, relay });
+            }
         }
     }
 
-    /// What a peer lacks of an origin is to be read from the log.
+    /// Notes that what a peer lacks of an origin must be read from the log.
     pub(super) fn feed_range(
         &mut self,
         peer: ReplicaId,
@@ -94,7 +98,8 @@ impl Core {
     ) {
         let relay = self.relays_for_region(peer, key.0);
         let Some(link) = self.peers.get_mut(&peer).and_then(|peer| peer.link.as_mut()) else { return };
-        link.catch_up.entry(key).or_insert(Range { after, until, relay, since });
+        let range = link.catch_up.entry(key).or_insert(Range { after, until, relay, since });
+        range.until = range.until.max(until);
     }
 
     /// The peer is in another region and not its only replica of the partition.
@@ -105,18 +110,18 @@ impl Core {
     }
 }
 
-fn batches(entries: Vec<Arc<LogEntry>>, bytes_max: usize, entries_max: usize) -> Vec<Vec<Arc<LogEntry>>> {
+fn batches(outbound: &[Outbound], bytes_max: usize, entries_max: usize) -> Vec<Vec<Arc<LogEntry>>> {
     let mut batches = Vec::new();
     let mut batch = Vec::new();
     let mut bytes = 0;
-    for entry in entries {
-        let cost = cost_bytes(&entry);
+    for Outbound { entry, .. } in outbound {
+        let cost = cost_bytes(entry);
         if !batch.is_empty() && (bytes + cost > bytes_max || batch.len() >= entries_max) {
             batches.push(std::mem::take(&mut batch));
             bytes = 0;
         }
         bytes += cost;
-        batch.push(entry);
+        batch.push(entry.clone());
     }
     if !batch.is_empty() {
         batches.push(batch);

@@ -1,9 +1,10 @@
 //! What the core is told and what it wants done.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::{LeaseGrant, LeaseRequest, PartitionDigests, Topology};
-use crate::engine::{ClockVerdict, Gap, LogEntry};
+use crate::engine::{ClockVerdict, Gap, LogEntry, LogPage, LogRange};
 use crate::replication::vectors::PartitionVectors;
 use crate::session::{Dot, Origin, Partition, ReplicaId};
 
@@ -59,9 +60,7 @@ pub enum Event {
         /// For which link.
         link: u64,
         /// What was read.
-        range: (Partition, Origin),
-        /// What came of it.
-        outcome: LogRead,
+        page: LogPage,
     },
     /// The end of what [`Effect::StartTransfer`] began.
     TransferEnded {
@@ -97,15 +96,6 @@ pub enum Contained {
     Not(ReplicaId),
     /// It could not be asked.
     Unknown,
-}
-
-/// What came of reading the log.
-#[derive(Debug)]
-pub enum LogRead {
-    /// The entries after the position asked for, ascending; none if there are no more.
-    Entries(Vec<Arc<LogEntry>>),
-    /// The log no longer reaches back that far.
-    Truncated,
 }
 
 /// A message on a link other than entries.
@@ -226,18 +216,14 @@ pub enum Effect {
         /// The message.
         message: Message,
     },
-    /// Read an origin's entries from the log and report [`Event::LogRead`].
+    /// Read one page of some ranges from the log and report [`Event::LogRead`].
     ReadLog {
         /// For whom.
         peer: ReplicaId,
         /// For which link.
         link: u64,
-        /// The partition.
-        partition: Partition,
-        /// The origin.
-        origin: Origin,
-        /// Entries with a greater number than this.
-        after: u64,
+        /// All that the peer still lacks.
+        ranges: Vec<LogRange>,
         /// About how many bytes of fragments at most.
         bytes_max: usize,
     },
@@ -264,6 +250,11 @@ pub enum Effect {
     Release(Vec<Partition>),
     /// Go on without entries that no node holds any more.
     PassOver(Gap),
+    /// Make local writes wait for the region's replicas.
+    Throttle {
+        /// On the monotonic clock. Zero releases them.
+        until: Duration,
+    },
     /// Tell the engine what the peers' clocks say about this node's.
     Clock(ClockVerdict),
     /// Close the peer's link; it may be opened again.

@@ -3,9 +3,8 @@
 //! Every tick a hash over the shared vectors, and one over the digests, goes to a few random peers; where it
 //! differs, the vectors follow in both directions. Each side then sends what the
 //! other lacks, whoever wrote it, but
-//! - on a fresh link at once: to a peer of the same region all of it; to one of
-//!   another region only what this node is responsible for and the peer relays,
-//!   so that a healed cut carries one copy a region;
+//! - immediately on a fresh link, if this node is the one chosen for that origin and
+//!   partition, so that a returning node or region gets one copy;
 //! - later only where the peer has stood still for `gossip_stall_ms`: what moves
 //!   is on its way already and must not be sent twice.
 
@@ -91,6 +90,7 @@ impl Core {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let Some(link) = &mut peer.link else { return };
         let fresh = !std::mem::replace(&mut link.compared, true);
+        let is_first = !std::mem::replace(&mut link.has_vectors, true);
         for (partition, vector) in theirs {
             if !self.topology.holds(from, partition) {
                 continue;
@@ -105,6 +105,9 @@ impl Core {
                 peer.confirmed.insert(partition, vector.clone());
                 peer.delivered.insert(partition, vector);
             }
+        }
+        if is_first {
+            self.send_urgent_first(from, context);
         }
         self.flush(from, context);
     }
@@ -138,13 +141,29 @@ impl Core {
 
     fn sends_at_once(&self, to: ReplicaId, (partition, origin): (Partition, Origin)) -> bool {
         let (here, there) = (self.topology.region(), self.topology.region_of(to));
-        let Some(there) = there.filter(|there| *there != here) else { return true };
+        let Some(there) = there.filter(|there| *there != here) else {
+            return self.feeds_neighbor(to, partition, origin);
+        };
         let regions = self.topology.replicas(partition);
         let relays = regions.and_then(|regions| regions.get(there)).is_some_and(|replicas| {
             self.relay(partition, origin.replica, replicas) == Some(to)
                 && !replicas.iter().any(|other| *other != to && self.is_fed(*other, (partition, origin)))
         });
         relays && self.is_responsible(partition, origin)
+    }
+
+    /// A neighbor gets an origin's entries from their writer, or else from one of the region's other replicas.
+    fn feeds_neighbor(&self, to: ReplicaId, partition: Partition, origin: Origin) -> bool {
+        let me = self.topology.me().replica;
+        if origin.replica == me || !self.topology.serves(me, partition) {
+            return true;
+        }
+        let can_feed = |replica: &ReplicaId| {
+            *replica != to && self.is_connected(*replica) && self.topology.serves(*replica, partition)
+        };
+        let others = || self.topology.neighbours(partition).filter(can_feed);
+        others().all(|other| other != origin.replica)
+            && rendezvous(partition, origin.replica, others().chain([me])) == Some(me)
     }
 
     fn is_fed(&self, peer: ReplicaId, key: (Partition, Origin)) -> bool {

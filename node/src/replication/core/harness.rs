@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::*;
-use crate::engine::{ClockState, Gap, LogEntry};
+use crate::engine::{ClockState, Gap, LogEntry, LogPage, LogRange};
 use crate::env::{Rng, SeedableRng};
 use crate::placement::Layout;
 use crate::session::Key;
@@ -85,17 +85,28 @@ impl Log {
         self.entries[&(partition, origin)][&seq].clone()
     }
 
-    fn read(&self, key: (Partition, Origin), after: u64, bytes_max: usize) -> LogRead {
-        if self.truncated.get(&key).is_some_and(|first| after < *first) {
-            return LogRead::Truncated;
-        }
+    fn read(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage {
+        let mut page = LogPage::default();
         let mut bytes = 0;
-        let entries = self.entries.get(&key).into_iter().flat_map(|entries| entries.range(after + 1..));
-        let within = entries.take_while(|(_, entry)| {
-            bytes += link::cost_bytes(entry);
-            bytes <= bytes_max
-        });
-        LogRead::Entries(within.map(|(_, entry)| entry.clone()).collect())
+        for &LogRange { partition, origin, after, until } in ranges {
+            let key = (partition, origin);
+            if self.truncated.get(&key).is_some_and(|first| after < *first) {
+                page.truncated.push(partition);
+                continue;
+            }
+            for (seq, entry) in
+                self.entries.get(&key).into_iter().flat_map(|all| all.range(after + 1..=until))
+            {
+                bytes += link::cost_bytes(entry);
+                if bytes > bytes_max {
+                    return LogPage { is_full: true, ..page };
+                }
+                page.reached.insert(key, *seq);
+                page.entries.push(LogEntry::clone(entry));
+            }
+            page.reached.insert(key, until);
+        }
+        page
     }
 
     pub(super) fn learn_without_entry(&mut self, partition: Partition, bit: u32) {
@@ -197,6 +208,7 @@ pub(super) struct Node {
     pub(super) transferred: Vec<(u16, Partition)>,
     /// The partitions that it has released, in order.
     pub(super) released: Vec<Partition>,
+    pub(super) throttled_until: Duration,
 }
 
 pub(super) struct Net {
@@ -211,6 +223,7 @@ pub(super) struct Net {
     pub(super) held_since: BTreeMap<(u16, Partition, Origin, u64), Duration>,
     /// Entries sent from one region to another.
     pub(super) wan_entries: u64,
+    pub(super) entries_sent: usize,
     /// These nodes take nothing and answer nothing, though their links stay open.
     pub(super) stuck: Vec<u16>,
 }
@@ -227,6 +240,7 @@ impl Net {
             reports: Vec::new(),
             transferred: Vec::new(),
             released: Vec::new(),
+            throttled_until: Duration::ZERO,
         };
         Self {
             nodes: (1..=count).map(|id| (id, node(id))).collect(),
@@ -238,6 +252,7 @@ impl Net {
             regions: regions.to_vec(),
             held_since: BTreeMap::new(),
             wan_entries: 0,
+            entries_sent: 0,
             stuck: Vec::new(),
         }
     }
@@ -293,10 +308,18 @@ impl Net {
     }
 
     pub(super) fn write(&mut self, at: u16, partition: u16, bytes: usize) {
+        self.write_fragment(at, partition, vec![0; bytes].into());
+    }
+
+    /// Writes an entry that counts as a revocation.
+    pub(super) fn revoke(&mut self, at: u16, partition: u16) {
+        self.write_fragment(at, partition, Bytes::from_static(&[0b11]));
+    }
+
+    fn write_fragment(&mut self, at: u16, partition: u16, fragment: Bytes) {
         let node = self.nodes.get_mut(&at).unwrap();
         let seq = node.written.entry(Partition(partition)).or_default();
         *seq += 1;
-        let fragment = Bytes::from(vec![1; bytes]);
         let entry = LogEntry {
             origin: origin(at),
             seq: *seq,
@@ -331,14 +354,16 @@ impl Net {
                 if node.core.topology.region_of(to) != Some(node.core.topology.region()) {
                     self.wan_entries += entries.len() as u64;
                 }
+                self.entries_sent += entries.len();
                 self.send(at, to.0, Frame::Entries(entries, relay));
             }
             Effect::Send { to, message } => self.send(at, to.0, Frame::Message(message)),
-            Effect::ReadLog { peer, link, partition, origin, after, bytes_max } => {
+            Effect::ReadLog { peer, link, ranges, bytes_max } => {
                 let node = self.nodes.get_mut(&at).unwrap();
-                let outcome = node.log.read((partition, origin), after, bytes_max);
-                node.later.push_back(Event::LogRead { peer, link, range: (partition, origin), outcome });
+                let page = node.log.read(&ranges, bytes_max);
+                node.later.push_back(Event::LogRead { peer, link, page });
             }
+            Effect::Throttle { until } => self.nodes.get_mut(&at).unwrap().throttled_until = until,
             Effect::StartTransfer { from, partition } => {
                 let theirs = self.nodes[&from.0].log.vector(partition);
                 let beyond = self.nodes[&from.0].log.beyond.get(&partition).copied().unwrap_or_default();

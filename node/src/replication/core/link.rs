@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::Beat;
 use crate::engine::LogEntry;
 use crate::env::Now;
+use crate::replication::config::ReplicationConfig;
 use crate::replication::vectors::PartitionVectors;
 use crate::session::{Origin, Partition};
 
@@ -26,6 +27,13 @@ pub(super) struct Outbound {
     pub(super) since: Duration,
 }
 
+/// Where [`Link::enqueue`] has put an entry.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Placement {
+    Queue,
+    Log,
+}
+
 /// Entries of one origin that the log feeds to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Range {
@@ -38,32 +46,87 @@ pub(super) struct Range {
     pub(super) since: Duration,
 }
 
-/// A read of the log that has not been answered.
-#[derive(Clone, Copy)]
-pub(super) struct Reading {
-    pub(super) reserved_bytes: usize,
-    /// The range's `until` when the read was asked for.
-    pub(super) until: u64,
+/// Entries that wait for room in the window, oldest first.
+#[derive(Default)]
+pub(super) struct Queue {
+    entries: VecDeque<Outbound>,
+    bytes: usize,
+}
+
+impl Queue {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
+    pub(super) fn front(&self) -> Option<&Outbound> {
+        self.entries.front()
+    }
+
+    fn push(&mut self, outbound: Outbound) {
+        self.bytes += cost_bytes(&outbound.entry);
+        self.entries.push_back(outbound);
+    }
+
+    /// Drops the entry if the queue would exceed `bytes_max`.
+    pub(super) fn push_within(&mut self, outbound: Outbound, bytes_max: usize) {
+        if self.bytes + cost_bytes(&outbound.entry) <= bytes_max {
+            self.push(outbound);
+        }
+    }
+
+    /// Removes the next batch: entries with the same relay flag, of at most `room` bytes. `may_exceed` admits one entry
+    /// of any size.
+    fn take_batch(&mut self, room: usize, may_exceed: bool, config: &ReplicationConfig) -> Vec<Outbound> {
+        let mut batch: Vec<Outbound> = Vec::new();
+        let mut bytes = 0;
+        while let Some(next) = self.entries.front() {
+            let with_next = bytes + cost_bytes(&next.entry);
+            let fits = match batch.first() {
+                None => may_exceed || with_next <= room,
+                Some(first) => {
+                    first.relay == next.relay
+                        && with_next <= room.min(config.batch_bytes_max)
+                        && batch.len() < config.batch_entries_max
+                }
+            };
+            if !fits {
+                break;
+            }
+            bytes = with_next;
+            batch.extend(self.entries.pop_front());
+        }
+        self.bytes -= bytes;
+        batch
+    }
 }
 
 pub(super) struct Link {
     pub(super) id: u64,
-    pub(super) waiting: VecDeque<Outbound>,
-    pub(super) waiting_bytes: usize,
+    pub(super) waiting: Queue,
+    /// Copies that go ahead of `waiting` and of the log; see `priority`.
+    pub(super) urgent: Queue,
     pub(super) in_flight: VecDeque<Outbound>,
     pub(super) in_flight_bytes: usize,
     /// Entries confirmed by the peer since the link was opened.
     pub(super) confirmed: u64,
+    pub(super) acknowledged_at: Duration,
     /// Entries taken from the peer since the link was opened.
     pub(super) taken: u64,
     /// More than the buffer may hold was to be sent: the log feeds the peer.
     pub(super) lagging_since: Option<Duration>,
     pub(super) catch_up: BTreeMap<(Partition, Origin), Range>,
-    pub(super) reading: Option<Reading>,
+    /// Reserved for the page of the log that is being read.
+    pub(super) reading_bytes: Option<usize>,
     /// The version vectors that this node has sent on the link.
     pub(super) vectors_sent: PartitionVectors,
     /// The peer's vectors have been compared since the link was opened.
     pub(super) compared: bool,
+    /// The peer has sent its vectors on this link.
+    pub(super) has_vectors: bool,
     pub(super) last_heard: Duration,
     pub(super) round_trip: Option<Duration>,
     echo: Option<(u64, Duration)>,
@@ -73,17 +136,19 @@ impl Link {
     pub(super) fn new(id: u64, now: Duration) -> Self {
         Self {
             id,
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
+            waiting: Queue::default(),
+            urgent: Queue::default(),
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
             confirmed: 0,
+            acknowledged_at: now,
             taken: 0,
             lagging_since: None,
             catch_up: BTreeMap::new(),
-            reading: None,
+            reading_bytes: None,
             vectors_sent: PartitionVectors::new(),
             compared: false,
+            has_vectors: false,
             last_heard: now,
             round_trip: None,
             echo: None,
@@ -92,26 +157,35 @@ impl Link {
 
     /// Everything that counts against the buffer's limit.
     pub(super) fn buffered_bytes(&self) -> usize {
-        let reserved = self.reading.map_or(0, |reading| reading.reserved_bytes);
-        self.waiting_bytes + self.in_flight_bytes + reserved
+        self.waiting.bytes + self.urgent.bytes + self.in_flight_bytes + self.reading_bytes.unwrap_or(0)
     }
 
-    /// Puts an entry behind those that wait, or remembers only its position when
-    /// the buffer is full.
-    pub(super) fn enqueue(&mut self, partition: Partition, outbound: Outbound, buffer_bytes_max: usize) {
-        let cost = cost_bytes(&outbound.entry);
-        let has_room = self.buffered_bytes() + cost <= buffer_bytes_max || planted!(BufferHasNoBound);
-        if self.lagging_since.is_none() && has_room {
-            self.waiting_bytes += cost;
-            self.waiting.push_back(outbound);
-            return;
+    /// Queues an entry, or remembers only its position if the buffer is full. With `in_order` it does not overtake
+    /// entries of its origin that the log still has to feed.
+    pub(super) fn enqueue(
+        &mut self,
+        partition: Partition,
+        outbound: Outbound,
+        in_order: bool,
+        bytes_max: usize,
+    ) -> Placement {
+        let has_room =
+            self.buffered_bytes() + cost_bytes(&outbound.entry) <= bytes_max || planted!(BufferHasNoBound);
+        if !has_room {
+            self.lagging_since.get_or_insert(outbound.since);
         }
-        self.lagging_since.get_or_insert(outbound.since);
-        self.feed_from_log(partition, &outbound);
+        if self.lagging_since.is_some()
+            || in_order && self.catch_up.contains_key(&(partition, outbound.entry.origin))
+        {
+            self.feed_from_log(partition, &outbound);
+            return Placement::Log;
+        }
+        self.waiting.push(outbound);
+        Placement::Queue
     }
 
     /// Remembers that an entry must be read from the log.
-    pub(super) fn feed_from_log(&mut self, partition: Partition, outbound: &Outbound) {
+    fn feed_from_log(&mut self, partition: Partition, outbound: &Outbound) {
         let (seq, relay) = (outbound.entry.seq, outbound.relay);
         let range = self.catch_up.entry((partition, outbound.entry.origin)).or_insert(Range {
             after: seq.saturating_sub(1),
@@ -124,31 +198,18 @@ impl Link {
         range.relay |= relay;
     }
 
-    /// Takes what may be sent now as one batch: within the window, alike in `relay`.
-    pub(super) fn take_batch(
-        &mut self,
-        in_flight_bytes_max: usize,
-        batch_bytes_max: usize,
-        entries_max: usize,
-    ) -> Option<(Vec<Arc<LogEntry>>, bool)> {
-        let relay = self.waiting.front()?.relay;
-        let mut batch = Vec::new();
-        let mut bytes = 0;
-        while let Some(next) = self.waiting.front() {
-            let cost = cost_bytes(&next.entry);
-            let window_full = self.in_flight_bytes > 0 && self.in_flight_bytes + cost > in_flight_bytes_max;
-            let batch_full =
-                !batch.is_empty() && (bytes + cost > batch_bytes_max || batch.len() >= entries_max);
-            if next.relay != relay || window_full || batch_full {
-                break;
-            }
-            let Some(next) = self.waiting.pop_front() else { break };
-            bytes += cost;
-            self.waiting_bytes -= cost;
-            batch.push(next.entry.clone());
-            self.sent(next);
-        }
-        (!batch.is_empty()).then_some((batch, relay))
+    /// Takes the next batch that may be sent, and its relay flag. Urgent entries go first and ignore the window.
+    pub(super) fn take_batch(&mut self, config: &ReplicationConfig) -> Option<(Vec<Arc<LogEntry>>, bool)> {
+        let batch = if self.urgent.front().is_some() {
+            self.urgent.take_batch(usize::MAX, true, config)
+        } else {
+            let room = config.in_flight_bytes_max.saturating_sub(self.in_flight_bytes);
+            self.waiting.take_batch(room, self.in_flight_bytes == 0, config)
+        };
+        let relay = batch.first()?.relay;
+        let entries = batch.iter().map(|outbound| outbound.entry.clone()).collect();
+        batch.into_iter().for_each(|outbound| self.sent(outbound));
+        Some((entries, relay))
     }
 
     pub(super) fn sent(&mut self, outbound: Outbound) {
@@ -157,10 +218,11 @@ impl Link {
     }
 
     /// Takes a cumulative confirmation; `None` if more was confirmed than sent.
-    pub(super) fn confirm(&mut self, entries: u64) -> Option<Vec<Outbound>> {
+    pub(super) fn confirm(&mut self, entries: u64, now: Duration) -> Option<Vec<Outbound>> {
         let newly = entries.checked_sub(self.confirmed)?;
         let newly = usize::try_from(newly).ok().filter(|newly| *newly <= self.in_flight.len())?;
         self.confirmed = entries;
+        self.acknowledged_at = now;
         let confirmed: Vec<Outbound> = self.in_flight.drain(..newly).collect();
         self.in_flight_bytes -= confirmed.iter().map(|outbound| cost_bytes(&outbound.entry)).sum::<usize>();
         Some(confirmed)
@@ -191,7 +253,7 @@ impl Link {
 
     /// Where everything unconfirmed was headed, for another way there.
     pub(super) fn into_unconfirmed(self) -> impl Iterator<Item = Outbound> {
-        self.in_flight.into_iter().chain(self.waiting)
+        self.in_flight.into_iter().chain(self.waiting.entries)
     }
 }
 

@@ -5,6 +5,8 @@
 //! - What waits for a peer is bounded in bytes. Beyond that the entries are
 //!   dropped and only their positions remembered; the log feeds the peer until
 //!   it has caught up ([`link`]).
+//! - Revocations overtake a backlog (`priority`), and a neighbor's backlog throttles
+//!   local writers (`backpressure`).
 //! - Gossip compares version vectors with random peers and sends what they lack,
 //!   whoever wrote it ([`gossip`]).
 //! - A node that gains partitions says when it holds what their replicas hold
@@ -19,6 +21,7 @@
 //! No clock, no task, no I/O, no randomised iteration: the same events give the
 //! same effects. Version vectors are the engine's; the core asks through [`Held`].
 
+mod backpressure;
 mod catch_up;
 mod clock;
 mod company;
@@ -30,6 +33,7 @@ mod gossip;
 mod handover;
 mod lease;
 mod link;
+mod priority;
 mod push;
 mod report;
 mod staleness;
@@ -43,7 +47,7 @@ use std::time::Duration;
 pub use clock::ClockBounds;
 pub use company::Company;
 pub(crate) use digests::PartitionDigests;
-pub use event::{Applied, Beat, CloseReason, Contained, Effect, Event, Hashes, LogRead, Message};
+pub use event::{Applied, Beat, CloseReason, Contained, Effect, Event, Hashes, Message};
 pub use handover::Handover;
 pub use lease::{Awaiting, GONE_AFTER, LEASE, LeaseGrant, LeaseRequest, LeaseState};
 pub use report::PeerState;
@@ -55,6 +59,7 @@ use self::digests::{Difference, Repair};
 use self::gaps::GapWatch;
 use self::lease::Leases;
 use self::link::Link;
+use self::priority::RecentUrgent;
 use self::staleness::Reported;
 use self::sync::Sync;
 use super::config::ReplicationConfig;
@@ -114,6 +119,9 @@ pub struct Core {
     /// Until then it waits for that.
     company_until: Duration,
     leases: Leases,
+    recent_urgent: RecentUrgent,
+    /// As last reported by [`Effect::Throttle`].
+    throttled_until: Duration,
 }
 
 /// What is known of another node.
@@ -186,6 +194,8 @@ impl Core {
             had_company: false,
             company_until,
             leases: Leases::new(began),
+            recent_urgent: RecentUrgent::default(),
+            throttled_until: Duration::ZERO,
         };
         core.sync_peers(began);
         core.sync_neighbors(false, began);
@@ -229,9 +239,7 @@ impl Core {
             }
             Event::EntriesSynced(dots) => self.confirm_to_origins(dots, &mut context),
             Event::Received { from, link, message } => self.received(from, link, message, &mut context),
-            Event::LogRead { peer, link, range, outcome } => {
-                self.log_read(peer, link, range, outcome, &mut context);
-            }
+            Event::LogRead { peer, link, page } => self.log_read(peer, link, page, &mut context),
             Event::TransferEnded { partition, brought } => {
                 self.transfer_ended(partition, brought, &mut context);
             }
@@ -241,6 +249,7 @@ impl Core {
             Event::LeasesWanted => self.want_leases(&mut context),
             Event::Tick => self.tick(&mut context),
         }
+        self.review_throttle(&mut context);
         context.effects
     }
 

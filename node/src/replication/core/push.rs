@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::link::{Link, Outbound};
+use super::link::{Link, Outbound, Placement};
 use super::topology::rendezvous;
 use super::{CloseReason, Context, Core, Effect, Message};
 use crate::engine::LogEntry;
@@ -15,6 +15,9 @@ impl Core {
         let mut touched = BTreeSet::new();
         for entry in entries {
             let partition = entry.key.partition(self.topology.partition_count());
+            if entry.is_urgent() {
+                self.recent_urgent.remember(&entry, self.urgent_bytes_max());
+            }
             for (to, relay) in self.destinations(partition, entry.origin.replica) {
                 self.enqueue(to, partition, &entry, relay, context);
                 touched.insert(to);
@@ -60,13 +63,23 @@ impl Core {
         relay: bool,
         context: &Context<'_>,
     ) {
+        // A neighbor's acknowledgments count only in order, and Redis writes wait for them.
+        let in_order = self.topology.is_neighbor(to);
+        let urgent_bytes_max = self.urgent_bytes_max();
+        let config = &self.config;
         let Some(peer) = self.peers.get_mut(&to) else { return };
         if peer.covers(partition, entry.origin, entry.seq) {
             return;
         }
-        if let Some(link) = &mut peer.link {
+        let Some(link) = &mut peer.link else { return };
+        let outbound = Outbound { entry: entry.clone(), relay, since: context.now };
+        let bulk_bytes_max = config.buffer_bytes_max - urgent_bytes_max;
+        let is_delayed = link.enqueue(partition, outbound, in_order, bulk_bytes_max) == Placement::Log
+            || link.in_flight_bytes + link.waiting.bytes() > config.in_flight_bytes_max;
+        if is_delayed && entry.is_urgent() {
+            let room = config.buffer_bytes_max.saturating_sub(link.buffered_bytes());
             let outbound = Outbound { entry: entry.clone(), relay, since: context.now };
-            link.enqueue(partition, outbound, self.config.buffer_bytes_max);
+            link.urgent.push_within(outbound, link.urgent.bytes() + room);
         }
     }
 
@@ -80,9 +93,7 @@ impl Core {
     pub(super) fn flush(&mut self, to: ReplicaId, context: &mut Context<'_>) {
         let config = &self.config;
         let Some(link) = self.peers.get_mut(&to).and_then(|peer| peer.link.as_mut()) else { return };
-        while let Some((entries, relay)) =
-            link.take_batch(config.in_flight_bytes_max, config.batch_bytes_max, config.batch_entries_max)
-        {
+        while let Some((entries, relay)) = link.take_batch(config) {
             context.effects.push(Effect::SendEntries { to, entries, relay });
         }
         self.read_log(to, context);
@@ -121,7 +132,7 @@ impl Core {
         let count = self.topology.partition_count();
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let Some(link) = &mut peer.link else { return };
-        let Some(confirmed) = link.confirm(entries) else {
+        let Some(confirmed) = link.confirm(entries, context.now) else {
             context.effects.push(Effect::Close { peer: from, reason: CloseReason::Protocol });
             return;
         };

@@ -306,3 +306,68 @@ fn a_peer_is_known_to_be_gone_once_it_had_time_to_link() {
     lone.at(6_000, Event::Disconnected { peer: ReplicaId(2), link: 2 });
     assert!(asked(&lone, 10_999).contains_key(&ReplicaId(2)) && asked(&lone, 11_000).is_empty());
 }
+
+#[test]
+fn a_returning_neighbor_gets_one_copy() {
+    let mut net = Net::new(4, &[3], &ReplicationConfig::default());
+    net.connect(1, 2);
+    for number in 0..400 {
+        net.write(1 + number % 2, number / 2 % 4, 50);
+    }
+    net.settle();
+    net.entries_sent = 0;
+    net.converge(Duration::from_secs(1));
+    assert_eq!(net.entries_sent, 400);
+}
+
+/// Delivers messages until node 2 has node 1's write `seq`, and returns how many writes it then has without a gap.
+fn contiguous_on_arrival(net: &mut Net, seq: u64) -> u64 {
+    while !net.held_since.contains_key(&(2, Partition(0), origin(1), seq)) {
+        assert!(net.deliver_one(), "the write never arrived");
+    }
+    net.nodes[&2].log.vector(Partition(0)).get(&origin(1))
+}
+
+#[test]
+fn a_revocation_overtakes_a_backlog() {
+    let mut net = Net::new(7, &[1, 1], &small());
+    net.connect_all();
+    net.settle();
+    (0..500).for_each(|_| net.write(1, 0, 100));
+    net.revoke(1, 0);
+    assert!(contiguous_on_arrival(&mut net, 501) <= 12, "only the window was ahead of it");
+    net.settle();
+    assert!(net.converged());
+    assert!(net.nodes[&1].core.peers[&ReplicaId(2)].covers(Partition(0), origin(1), 501));
+}
+
+#[test]
+fn a_healed_region_gets_the_missed_revocations_first() {
+    let mut net = Net::new(7, &[1, 1], &small());
+    (0..500).for_each(|_| net.write(1, 0, 100));
+    net.revoke(1, 0);
+    net.connect_all();
+    assert_eq!(contiguous_on_arrival(&mut net, 501), 0);
+}
+
+#[test]
+fn only_a_neighbor_that_keeps_up_throttles_writers() {
+    let config = ReplicationConfig { backlog_bytes_max: 1_000, ..ReplicationConfig::default() };
+    for (regions, is_throttled) in [(&[2][..], true), (&[1, 1], false)] {
+        let mut net = Net::new(7, regions, &config);
+        net.connect_all();
+        net.settle();
+        net.write(1, 0, 100);
+        assert_eq!(net.nodes[&1].throttled_until, Duration::ZERO);
+        (0..10).for_each(|_| net.write(1, 0, 100));
+        assert_eq!(net.nodes[&1].throttled_until, if is_throttled { LEASE } else { Duration::ZERO });
+        net.settle();
+        assert_eq!(net.nodes[&1].throttled_until, Duration::ZERO, "the backlog was acknowledged");
+
+        net.stuck = vec![2];
+        (0..10).for_each(|_| net.write(1, 0, 100));
+        net.advance(LEASE);
+        net.write(1, 0, 100);
+        assert_eq!(net.nodes[&1].throttled_until, Duration::ZERO, "a frozen neighbor is left behind");
+    }
+}

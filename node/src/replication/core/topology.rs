@@ -141,6 +141,11 @@ impl Topology {
             .is_some_and(|regions| regions.values().any(|replicas| replicas.contains(&replica)))
     }
 
+    /// Whether a node is another member of this region.
+    pub(in crate::replication) fn is_neighbor(&self, replica: ReplicaId) -> bool {
+        replica != self.me.replica && self.region_of(replica) == Some(&self.region)
+    }
+
     pub(super) fn is_peer(&self, replica: ReplicaId) -> bool {
         replica != self.me.replica && self.nodes.contains_key(&replica)
     }

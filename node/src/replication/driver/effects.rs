@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use super::outgoing::Outgoing;
 use super::{Shared, State};
-use crate::replication::core::{CloseReason, Effect, Event, LogRead, Message};
+use crate::engine::LogRange;
+use crate::replication::core::{CloseReason, Effect, Event, Message};
 use crate::replication::replica::Replica;
-use crate::session::{Origin, Partition, ReplicaId};
+use crate::session::{Partition, ReplicaId};
 
 /// Effects that take time; they run in tasks of their own.
 enum Slow {
-    ReadLog { peer: ReplicaId, link: u64, partition: Partition, origin: Origin, after: u64, bytes_max: usize },
+    ReadLog { peer: ReplicaId, link: u64, ranges: Vec<LogRange>, bytes_max: usize },
     Transfer { from: ReplicaId, partition: Partition },
     ReportSynced { layout_version: u64, partitions: Vec<Partition> },
     CompareRecords { partitions: Vec<Partition> },
@@ -64,14 +65,10 @@ impl Shared {
     fn start(self: &Arc<Self>, work: Slow) {
         let shared = self.clone();
         match work {
-            Slow::ReadLog { peer, link, partition, origin, after, bytes_max } => {
+            Slow::ReadLog { peer, link, ranges, bytes_max } => {
                 self.spawn("replication.read_log", async move {
-                    let read = shared.replica.entries_after(partition, origin, after, bytes_max).await;
-                    let outcome = match read {
-                        Some(entries) => LogRead::Entries(entries.into_iter().map(Arc::new).collect()),
-                        None => LogRead::Truncated,
-                    };
-                    shared.handle(Event::LogRead { peer, link, range: (partition, origin), outcome });
+                    let page = shared.replica.read_log(&ranges, bytes_max).await;
+                    shared.handle(Event::LogRead { peer, link, page });
                 });
             }
             Slow::ReportSynced { layout_version, partitions } => {
@@ -99,12 +96,13 @@ impl State {
             Effect::SendEntries { to, entries, relay } => self.send(to, Outgoing::Entries { entries, relay }),
             Effect::Send { to, message } => self.send(to, Outgoing::Message(message)),
             Effect::Clock(verdict) => replica.set_clock(verdict),
+            Effect::Throttle { until } => replica.throttle(until),
             Effect::PassOver(gap) => replica.pass_over(gap),
             Effect::Release(partitions) => replica.release(partitions),
             Effect::CompareRecords(partitions) => return Some(Slow::CompareRecords { partitions }),
             Effect::Close { peer, reason } => self.close(peer, reason),
-            Effect::ReadLog { peer, link, partition, origin, after, bytes_max } => {
-                return Some(Slow::ReadLog { peer, link, partition, origin, after, bytes_max });
+            Effect::ReadLog { peer, link, ranges, bytes_max } => {
+                return Some(Slow::ReadLog { peer, link, ranges, bytes_max });
             }
             Effect::StartTransfer { from, partition } => return Some(Slow::Transfer { from, partition }),
             Effect::Synced { layout_version, partitions } => {

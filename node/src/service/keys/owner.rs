@@ -272,8 +272,8 @@ impl Keys {
     ) -> Result<Option<Response>, Failure> {
         let engine = &self.coordinator.engine;
         let mut done = 0;
-        while let Some((next, _)) = commands.get(done) {
-            engine.prepare_write(*next).await?;
+        while let Some((next, command)) = commands.get(done) {
+            engine.prepare_write(*next, command).await?;
             if !self.wait_for_leases(&[engine.partition(next)], true).await {
                 return if done == 0 { Ok(Some(Response::NotOwner)) } else { Err(partly_applied()) };
             }

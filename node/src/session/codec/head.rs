@@ -41,6 +41,11 @@ impl<'a> Head<'a> {
     }
 }
 
+/// Whether an encoded record or fragment is a tombstone, judged by its first byte.
+pub(crate) fn is_revocation(record: &[u8]) -> bool {
+    record.first().is_some_and(|flags| flags & REVOKED != 0)
+}
+
 pub(super) fn write(out: &mut Writer, head: &Head<'_>, origins: &Origins) {
     let Head { revoked, complete, .. } = *head;
     let lifetime_ms = head.absolute_deadline_ms.wrapping_sub(head.created.wall_ms());

@@ -41,7 +41,7 @@ use bytes::Bytes;
 pub(crate) use decode::{Decoder, Names, is_name};
 pub use error::DecodeError;
 pub use excerpt::Unread;
-pub(crate) use head::{Head, read as read_head};
+pub(crate) use head::{Head, is_revocation, read as read_head};
 pub(crate) use read::Reader;
 pub(crate) use shape::{Own, Shape, split};
 

@@ -161,6 +161,11 @@ impl Leases {
 }
 
 impl Core {
+    /// The other members of this region.
+    pub(super) fn neighbors(&self) -> impl Iterator<Item = ReplicaId> {
+        self.leases.neighbors.keys().copied()
+    }
+
     /// What this node may do now.
     #[must_use]
     pub fn lease_state(&self) -> LeaseState {

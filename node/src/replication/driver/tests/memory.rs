@@ -8,7 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{broadcast, mpsc};
 
-use crate::engine::{ClockState, ClockVerdict, Covered, Gap, LogEntry};
+use crate::engine::{ClockState, ClockVerdict, Covered, Gap, LogEntry, LogPage, LogRange};
 use crate::replication::core::{ClockBounds, Held};
 use crate::replication::{AppliedBatch, Commits, FullState, KeysToAsk, NewEntries, Replica, ReplicaError};
 use crate::session::{Dot, Key, Origin, Partition, ReplicaId, VersionVector};
@@ -250,20 +250,23 @@ impl Replica for Memory {
         Ok(())
     }
 
-    async fn entries_after(
-        &self,
-        partition: Partition,
-        origin: Origin,
-        seq: u64,
-        _bytes_max: usize,
-    ) -> Option<Vec<LogEntry>> {
+    async fn read_log(&self, ranges: &[LogRange], _bytes_max: usize) -> LogPage {
         let inner = self.inner.lock();
-        if inner.base.get(&partition).is_some_and(|base| base.get(&origin) > seq) {
-            return None;
+        let mut page = LogPage::default();
+        for &LogRange { partition, origin, after, until } in ranges {
+            if inner.base.get(&partition).is_some_and(|base| base.get(&origin) > after) {
+                page.truncated.push(partition);
+                continue;
+            }
+            let entries = inner.log.get(&(partition, origin)).into_iter();
+            page.entries
+                .extend(entries.flat_map(|all| all.range(after + 1..=until)).map(|(_, it)| it.clone()));
+            page.reached.insert((partition, origin), until);
         }
-        let entries = inner.log.get(&(partition, origin)).into_iter();
-        Some(entries.flat_map(|entries| entries.range(seq + 1..)).map(|(_, entry)| entry.clone()).collect())
+        page
     }
+
+    fn throttle(&self, _: std::time::Duration) {}
 
     async fn merge_states(
         &self,

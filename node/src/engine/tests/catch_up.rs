@@ -1,0 +1,72 @@
+//! Reading the log for a peer, and backpressure.
+
+use super::*;
+
+/// Counts disk work.
+#[derive(Default)]
+struct CountingSpawn(AtomicU64);
+
+impl Spawn for CountingSpawn {
+    fn spawn(&self, name: &'static str, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        TokioSpawn.spawn(name, task);
+    }
+
+    fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        self.0.fetch_add(1, Ordering::Relaxed);
+        work();
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn catching_up_reads_each_block_about_once_however_many_partitions_share_it() {
+    let mut node = Node::new(1);
+    node.config.partition_count = 64;
+    let engine = node.open();
+    for round in 0..4 {
+        for number in 0..=255 {
+            run(&engine, number, if round == 0 { create() } else { count(1) }).await.unwrap();
+        }
+    }
+    let origin = engine.origin();
+    engine.shutdown().await;
+    drop(engine);
+    let blocks = node.disk.keys(crate::store::Tree::Log).len() as u64;
+
+    let spawn = Arc::new(CountingSpawn::default());
+    let engine = node.open_with(Arc::new(node.disk.open()), spawn.clone());
+    let mut ranges: Vec<_> = (0..64)
+        .map(|number| LogRange { partition: Partition(number), origin, after: 0, until: 16 })
+        .collect();
+    let mut entries = 0;
+    while !ranges.is_empty() {
+        let page = engine.read_log(&ranges, 16 << 10).await;
+        assert_eq!(page.truncated, []);
+        assert!(page.entries.iter().map(LogEntry::bytes).sum::<usize>() <= 16 << 10);
+        entries += page.entries.len();
+        for range in &mut ranges {
+            range.after = page.reached.get(&(range.partition, origin)).copied().unwrap_or(range.after);
+        }
+        ranges.retain(|range| range.after < range.until);
+    }
+    assert_eq!(entries, 4 * 256);
+    let reads = spawn.0.load(Ordering::Relaxed);
+    assert!((blocks..blocks * 5 / 4).contains(&reads), "{reads} reads of {blocks} blocks");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_throttle_holds_writes_back_but_not_revocations() {
+    let node = Node::new(1);
+    let engine = node.open();
+    run(&engine, 1, create()).await.unwrap();
+    run(&engine, 2, create()).await.unwrap();
+    engine.throttle(Duration::from_millis(START_MS + 300));
+
+    assert!(engine.try_execute(key(1), &count(1), &ExecuteOptions::default()).is_none());
+    let mut write = Box::pin(run(&engine, 1, count(1)));
+    assert!(futures::poll!(&mut write).is_pending());
+    assert!(futures::poll!(Box::pin(run(&engine, 2, revoke()))).is_ready());
+
+    engine.throttle(Duration::ZERO);
+    assert!(matches!(futures::poll!(&mut write), std::task::Poll::Ready(Ok(_))));
+    assert_eq!(engine.stats().throttled_writes, 1);
+}

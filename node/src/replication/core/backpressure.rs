@@ -1,0 +1,31 @@
+//! Throttles local writes while a neighbor's backlog is large, so that a burst cannot leave the region's replicas behind.
+//!
+//! Only a neighbor that keeps up counts. One that is frozen, very slow or catching up from the log is left behind, and
+//! stops serving by itself (`currency`). Other regions never throttle a writer.
+
+use std::time::Duration;
+
+use super::link::Link;
+use super::{Context, Core, Effect, LEASE};
+
+/// A neighbor that is further behind no longer throttles writers.
+const LAG_MAX: Duration = Duration::from_secs(1);
+
+impl Core {
+    pub(super) fn review_throttle(&mut self, context: &mut Context<'_>) {
+        let links = self.neighbors().filter_map(|id| self.peers.get(&id)?.link.as_ref());
+        let until = links.filter_map(|link| throttle_until(link, self.config.backlog_bytes_max)).max();
+        let until = until.filter(|until| *until > context.now).unwrap_or_default();
+        if std::mem::replace(&mut self.throttled_until, until) != until {
+            context.effects.push(Effect::Throttle { until });
+        }
+    }
+}
+
+fn throttle_until(link: &Link, backlog_bytes_max: usize) -> Option<Duration> {
+    if link.in_flight_bytes + link.waiting.bytes() <= backlog_bytes_max || !link.catch_up.is_empty() {
+        return None;
+    }
+    let oldest = link.in_flight.front().or(link.waiting.front())?.since;
+    Some((oldest.max(link.acknowledged_at) + LEASE).min(oldest + LAG_MAX))
+}
