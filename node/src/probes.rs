@@ -3,15 +3,17 @@
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::http::header::{CONTENT_TYPE, HOST};
-use axum::http::{HeaderMap, Request, StatusCode};
+use axum::http::{HeaderMap, Request, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use hyper_util::rt::TokioIo;
+use sojourn_files::quantity::parse_duration;
 use tokio::net::TcpStream;
 
 use crate::api::Metrics;
@@ -21,7 +23,7 @@ use crate::token_endpoints;
 use crate::tokens::Tokens;
 
 /// How long a node may take to say whether it takes calls.
-const ANSWER_MAX: std::time::Duration = std::time::Duration::from_secs(2);
+const ANSWER_MAX: Duration = Duration::from_secs(2);
 
 /// What Prometheus asks for.
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
@@ -42,21 +44,39 @@ pub(crate) fn routes(
         let keys = tokens.key_set(clock.wall_ms());
         async move { ([(CONTENT_TYPE, KEYS_TYPE)], keys) }
     };
-    let ready = move || {
-        let is_ready = readiness.is_ready();
-        async move {
-            if is_ready {
-                (StatusCode::OK, "ready\n")
-            } else {
-                (StatusCode::SERVICE_UNAVAILABLE, "not ready\n")
-            }
-        }
+    let lag_source = metrics.clone();
+    let ready = move |uri: Uri| {
+        let response = readyz(uri.query(), readiness.is_ready(), || lag_source.get().map(Metrics::lag));
+        async move { response }
     };
     Router::new()
         .route("/livez", get(|| async { "alive\n" }))
         .route("/readyz", get(ready))
         .route("/metrics", get(move |from, headers| tell(metrics, metrics_login, from, headers)))
         .route("/.well-known/jwks.json", get(keys))
+}
+
+/// The response to `/readyz`. With `max_lag=DURATION`, a node that may lack older writes is not ready either.
+fn readyz(
+    query: Option<&str>,
+    is_ready: bool,
+    lag: impl FnOnce() -> Option<Duration>,
+) -> (StatusCode, String) {
+    // Other parameters are ignored: health checkers add their own, for example to bypass caches.
+    let bound =
+        query.into_iter().flat_map(|query| query.split('&')).find_map(|pair| pair.strip_prefix("max_lag="));
+    let Ok(bound) = bound.map(parse_duration).transpose() else {
+        return (StatusCode::BAD_REQUEST, "max_lag must be a duration, such as 5s or 500ms\n".to_owned());
+    };
+    if !is_ready {
+        return (StatusCode::SERVICE_UNAVAILABLE, "not ready\n".to_owned());
+    }
+    match bound.and_then(|bound| lag().filter(|lag| *lag > bound)) {
+        Some(lag) => {
+            (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: the lag is {} ms\n", lag.as_millis()))
+        }
+        None => (StatusCode::OK, "ready\n".to_owned()),
+    }
 }
 
 /// Asks the node that answers at `address` whether it takes calls.
@@ -106,5 +126,21 @@ async fn tell(
             tracing::error!(%error, "metrics cannot be told");
             StatusCode::INTERNAL_SERVER_ERROR.into_response()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_lag_counts_only_with_a_bound() {
+        let status = |query, is_ready| readyz(query, is_ready, || Some(Duration::from_secs(7))).0.as_u16();
+        assert_eq!(status(None, true), 200);
+        assert_eq!(status(Some("nocache=1"), true), 200);
+        assert_eq!(status(Some("nocache=1&max_lag=5s"), true), 503);
+        assert_eq!(status(Some("max_lag=10s"), true), 200);
+        assert_eq!(status(Some("max_lag=10s"), false), 503);
+        assert_eq!(status(Some("max_lag=soon"), true), 400);
     }
 }

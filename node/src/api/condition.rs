@@ -27,6 +27,11 @@ pub(super) fn not_ready_reasons(handler: &Handler, membership: &Membership, stop
             Some(NodeState::Draining) => "the node is drained: other nodes serve what it served".to_owned(),
             _ => "the node is not active in the membership yet".to_owned(),
         });
+    } else if !handler.coordinator.engine.is_current() {
+        reasons.push(match handler.replication.missing_entries() {
+            0 => "the node is catching up: it is waiting to hear from its peers".to_owned(),
+            writes => format!("the node is catching up: {writes} writes are still missing"),
+        });
     }
     if let Err(error) = handler.coordinator.engine.health() {
         reasons.push(error.to_string());

@@ -17,20 +17,22 @@ use crate::telemetry::Readiness;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// The health service, for the whole node ("") and for sessions: healthy is who can serve, so a node
-/// whose disk takes no writes is not. `serving` is told the same.
+/// whose disk takes no writes, or that is catching up, is not. `serving` is told the same.
 pub(super) fn service(handler: &Handler, serving: &Arc<Readiness>) -> HealthServer<impl Health + use<>> {
     let (reporter, service) = health_reporter();
     let (mut changes, engine, serving) =
         (handler.coordinator.readiness.watch(), handler.coordinator.engine.clone(), serving.clone());
     let follow = async move {
         loop {
-            let ready = *changes.borrow_and_update() && engine.health().is_ok();
+            let is_current = engine.is_current();
+            let ready = *changes.borrow_and_update() && engine.health().is_ok() && is_current;
             serving.set(ready);
             let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
             reporter.set_service_status("", status).await;
             reporter.set_service_status(SERVICE_NAME, status).await;
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
+                () = engine.wait_current(!is_current) => {}
                 () = tokio::time::sleep(LOOK_EVERY) => {}
             }
         }

@@ -8,6 +8,9 @@ use tokio::sync::SemaphorePermit;
 use super::{Attempt, Coordinator, Deadline, Progress, Target};
 use crate::status::{Failure, Reason};
 
+/// Long enough for a catch-up of one round trip between regions.
+const CATCH_UP_WAIT: Duration = Duration::from_millis(300);
+
 impl Coordinator {
     /// Carries a call out within its deadline, if this node takes calls and has room for one more.
     ///
@@ -70,6 +73,23 @@ impl Coordinator {
             return Ok(now_ms);
         }
         Err(Failure::new(Reason::NotReady, "this node is starting or stopping"))
+    }
+
+    /// Waits until this node has caught up, for a request that must be served from its own state.
+    pub(crate) async fn wait_until_current(&self, timeout: Duration) -> Result<(), Failure> {
+        if self.engine.is_current() {
+            return Ok(());
+        }
+        let caught_up = tokio::time::timeout(timeout, self.engine.wait_current(true));
+        match self.closing.run_until_cancelled(caught_up).await {
+            Some(Ok(())) => Ok(()),
+            _ => Err(Failure::new(Reason::NotReady, "this node is catching up with its peers")),
+        }
+    }
+
+    /// As [`Self::wait_until_current`], but briefly, so that the client can still try another node.
+    pub(crate) async fn require_current(&self) -> Result<(), Failure> {
+        self.wait_until_current(CATCH_UP_WAIT).await
     }
 
     /// Whether a write with this idempotency key was made here.

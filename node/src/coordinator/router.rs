@@ -59,17 +59,18 @@ impl Router {
     /// serve it does not count: it may lack what the others have acknowledged.
     #[must_use]
     pub fn place(&self, partition: Partition) -> Place {
+        if self.is_here(partition) { Place::Here } else { Place::There(self.other_replicas(partition)) }
+    }
+
+    /// The other nodes that serve a partition: first those of this region, each region in order of preference.
+    #[must_use]
+    pub fn other_replicas(&self, partition: Partition) -> Vec<ReplicaId> {
         let membership = self.membership.borrow();
-        let Some(regions) = membership.layout.read_replicas(partition) else {
-            return Place::There(Vec::new());
-        };
+        let Some(regions) = membership.layout.read_replicas(partition) else { return Vec::new() };
         let local = regions.get(&self.region).map_or(&[][..], Vec::as_slice);
-        if local.contains(&self.own) {
-            return Place::Here;
-        }
         let remote =
             regions.iter().filter(|(region, _)| **region != self.region).flat_map(|(_, nodes)| nodes);
-        Place::There(local.iter().chain(remote).copied().collect())
+        local.iter().chain(remote).copied().filter(|replica| *replica != self.own).collect()
     }
 
     /// Whether this node serves a partition.

@@ -25,6 +25,7 @@ mod clock;
 mod codec;
 mod command;
 mod config;
+mod currency;
 mod digest;
 mod disk;
 mod error;

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::EngineConfig;
 use super::clock::ClockGuard;
+use super::currency::CurrentUntil;
 use super::disk::load::Reads;
 use super::error::EngineError;
 use super::feeds::commits::CommitRing;
@@ -67,6 +68,7 @@ pub(super) struct Shared {
     pub(super) reads: Mutex<Reads>,
     pub(super) counters: Counters,
     pub(super) throttle: Throttle,
+    pub(super) current_until: CurrentUntil,
     pub(super) population: Mutex<Population>,
     pub(super) checkpoint_wanted: Notify,
     pub(super) checkpointed: Notify,

@@ -1,5 +1,6 @@
 //! The engine as replication sees it.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -72,6 +73,14 @@ impl KeysToAsk for KeyFeed {
 impl Held for Engine {
     fn vector(&self, partition: Partition) -> VersionVector {
         Self::vector(self, partition)
+    }
+
+    fn lacking(&self, partition: Partition, wanted: &VersionVector) -> u64 {
+        Self::lacking(self, partition, wanted)
+    }
+
+    fn deferred_origins(&self) -> BTreeSet<Origin> {
+        Self::deferred_origins(self)
     }
 
     fn seen(&self, partition: Partition) -> VersionVector {
@@ -164,6 +173,10 @@ impl Replica for Engine {
 
     async fn read_log(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage {
         Self::read_log(self, ranges, bytes_max).await
+    }
+
+    fn set_current_until(&self, until: Duration) {
+        Self::set_current_until(self, until);
     }
 
     fn throttle(&self, until: Duration) {

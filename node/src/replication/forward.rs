@@ -97,6 +97,8 @@ impl Replication {
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         let traceparent = traces::current().map_or_else(String::new, |trace| trace.to_string());
         let call = PipelineCall { id: 0, timeout_ms, call: Some(call), traceparent };
-        self.shared.forwards.send(&self.shared, to, call, timeout).await
+        let reply = self.shared.forwards.send(&self.shared, to, call, timeout).await?;
+        self.shared.note_response(to);
+        Ok(reply)
     }
 }

@@ -90,7 +90,7 @@ impl<M: Method> Lanes<M> {
         mut request: M::Request,
         timeout: Duration,
     ) -> Result<M::Response, ForwardError> {
-        if !shared.is_linked(to) {
+        if !shared.is_reachable(to) {
             return Err(ForwardError::Unreachable(to));
         }
         let lane = self.lane(shared, to)?;

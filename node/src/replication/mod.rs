@@ -38,8 +38,8 @@ pub use consistency::Consistency;
 pub use core::{Company, Handover, PeerState};
 pub use coverage::{Coverage, RegionCoverage, coverage};
 pub use driver::{
-    PROTOCOL_VERSION, Refusal, Replication, ReplicationServer, SentBytes, caller, check_caller, check_hello,
-    complete_all, hello,
+    LinkOrigin, PROTOCOL_VERSION, Refusal, Replication, ReplicationServer, SentBytes, caller, check_caller,
+    check_hello, complete_all, hello,
 };
 pub use fetch::{
     COMPLETED_KEYS_MAX, FetchError, Fetched, ReadShortfall, Wanted, answer, by_partition, complete, gather,

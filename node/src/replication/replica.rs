@@ -118,6 +118,9 @@ pub trait Replica: Held + Send + Sync + 'static {
     /// Reads about `bytes_max` of the ranges from the log; at least one entry if there is any.
     async fn read_log(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage;
 
+    /// Notes until when the state may be served, on the monotonic clock.
+    fn set_current_until(&self, until: Duration);
+
     /// Makes local writes wait until a time on the monotonic clock. Zero releases them.
     fn throttle(&self, until: Duration);
 

@@ -1,7 +1,7 @@
 //! Takes an admitted request to the node that stores its session, and runs it there.
 
 use super::create::NewPlace;
-use super::{Request, Response, Service, Wait, ids};
+use super::{Origin, Request, Response, Service, Wait, ids};
 use crate::coordinator::{self, Call, Deadline, Operation, Place, Target, check_namespace};
 use crate::session::SecretHash;
 use crate::status::{Failure, Reason};
@@ -30,6 +30,9 @@ impl Service {
         request: &mut Request,
         deadline: Deadline,
     ) -> Result<Response, Failure> {
+        // Only this node remembers the outcome of a write that it has applied, so a retry must stay here.
+        let is_behind =
+            !self.coordinator.engine.is_current() && !self.is_retry_of_applied_write(namespace, request);
         let Request { origin, session_id, operation } = request;
         let operation = match operation {
             Ok(operation) => operation,
@@ -41,23 +44,42 @@ impl Service {
                 return Err(malformed.failure.clone());
             }
         };
-        let place = match operation {
+        let router = &self.coordinator.router;
+        let mut new = None;
+        let (partition, place) = match operation {
             Operation::Create(create) => {
                 match self.place_new(namespace, session_id, create, *origin).await? {
                     NewPlace::Here(id, target) => {
-                        let call = Call { namespace, target, operation };
-                        return self.run_issuing(call, id, deadline).await;
+                        new = Some((id, target));
+                        ((!create.is_new_id).then_some(target.partition), Place::Here)
                     }
-                    NewPlace::There(replicas) => Place::There(replicas),
+                    NewPlace::There(replicas) => (None, Place::There(replicas)),
                 }
             }
-            _ => self.coordinator.place(self.target(namespace, session_id)?.partition),
-        };
-        match place {
-            Place::Here => self.run_by_any_secret(namespace, session_id, operation, deadline).await,
-            Place::There(replicas) => {
-                self.forward(namespace, session_id, operation, replicas, *origin, deadline).await
+            _ => {
+                let partition = self.target(namespace, session_id)?.partition;
+                (Some(partition), router.place(partition))
             }
+        };
+        if let Place::There(replicas) = place {
+            return self.forward(namespace, session_id, operation, replicas, *origin, deadline).await;
+        }
+        if is_behind {
+            let others =
+                partition.map_or_else(|| router.others(), |partition| router.other_replicas(partition));
+            match self.forward(namespace, session_id, operation, others, *origin, deadline).await {
+                // No replica has run it, for example because the whole region is starting.
+                Err(failure) if failure.reason() == Reason::NoReplica && *origin == Origin::Client => {
+                    self.coordinator
+                        .wait_until_current(deadline.left_to_wait(&*self.coordinator.env.clock))
+                        .await?;
+                }
+                response => return response,
+            }
+        }
+        match new {
+            Some((id, target)) => self.run_issuing(Call { namespace, target, operation }, id, deadline).await,
+            None => self.run_by_any_secret(namespace, session_id, operation, deadline).await,
         }
     }
 

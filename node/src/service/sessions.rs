@@ -126,7 +126,7 @@ impl Service {
         }
     }
 
-    fn is_retry_of_applied_write(&self, namespace: &str, request: &Request) -> bool {
+    pub(super) fn is_retry_of_applied_write(&self, namespace: &str, request: &Request) -> bool {
         let key = match &request.operation {
             Ok(Operation::Update(update)) => &update.options.idempotency_key,
             Ok(Operation::Rotate(rotate)) => &rotate.options.idempotency_key,

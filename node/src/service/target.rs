@@ -48,11 +48,13 @@ impl Service {
         Ok(others.find(|other| self.is_in_memory(other)).unwrap_or(current))
     }
 
-    /// A session that this node holds. None of any other, and if the disk must be asked with which secret it began.
+    /// A session that this node serves now. None of any other, and if the disk must be asked with which secret it began.
     pub(super) fn target_here(&self, namespace: &str, id: &str) -> Option<Target> {
         let target = self.target(namespace, id).ok()?;
         let is_told = self.id_secrets.others.is_empty() || self.is_in_memory(&target);
-        (is_told && self.coordinator.router.is_here(target.partition)).then_some(target)
+        let is_served =
+            self.coordinator.router.is_here(target.partition) && self.coordinator.engine.is_current();
+        (is_told && is_served).then_some(target)
     }
 
     /// As [`Self::target`], also if the session is on the disk.

@@ -1,6 +1,6 @@
 //! A node: a machine that outlives its starts, and what runs on it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use sojourn_node::coordinator::Coordinator;
@@ -8,7 +8,7 @@ use sojourn_node::engine::Engine;
 use sojourn_node::env::{Environment, StdRng};
 use sojourn_node::membership::{ClusterState, LocalNode, Membership, MembershipWatch};
 use sojourn_node::replication::core::Core;
-use sojourn_node::replication::{Acks, ReplicationConfig};
+use sojourn_node::replication::{Acks, LinkOrigin, ReplicationConfig};
 use sojourn_node::security::PeerIdentity;
 use sojourn_node::session::Origin;
 use sojourn_node::store::{Crash, SimDisk};
@@ -68,6 +68,8 @@ pub(super) struct Running {
     pub(super) links_opened: u64,
     /// The most that it buffered for one peer right after a write since the last look, in bytes.
     pub(super) buffered_bytes_max: u64,
+    /// Peers whose link this node has accepted, so that it does not dial them until that link ends.
+    pub(super) accepted: BTreeSet<sojourn_node::session::ReplicaId>,
     /// Peers that this node dials, with the wait before the next attempt, in milliseconds.
     pub(super) dialled: BTreeMap<sojourn_node::session::ReplicaId, u64>,
 }
@@ -78,6 +80,7 @@ pub(super) struct OpenLink {
     pub(super) id: u64,
     pub(super) conn: u64,
     pub(super) side: usize,
+    pub(super) origin: LinkOrigin,
 }
 
 /// What the tasks of a running node share.

@@ -175,7 +175,12 @@ impl World {
     /// Every node runs and has a link to every other one.
     fn is_linked(&mut self) -> bool {
         let others = self.nodes.len().saturating_sub(1);
-        self.nodes.iter().all(|machine| machine.run.as_ref().is_some_and(|run| run.links.len() == others))
+        self.nodes.iter().all(|machine| {
+            machine
+                .run
+                .as_ref()
+                .is_some_and(|run| run.links.len() == others && run.shared.engine.is_current())
+        })
     }
 
     /// All faults are over, and everything runs that may.
@@ -267,6 +272,9 @@ impl World {
             }
             if run.shared.engine.trusted_wall_ms().is_err() {
                 return Some(format!("{node} does not trust its clock yet"));
+            }
+            if !run.shared.engine.is_current() {
+                return Some(format!("{node} is still catching up"));
             }
             if !membership.takes_calls(member.replica) {
                 return Some(format!("{node} is {:?}", member.state));

@@ -53,6 +53,11 @@ impl World {
                     });
                 });
             }
+            Effect::Current { until } => {
+                if let Some(run) = self.running(at) {
+                    run.shared.engine.set_current_until(until);
+                }
+            }
             Effect::Throttle { until } => {
                 if let Some(run) = self.running(at) {
                     run.shared.engine.throttle(until);

@@ -1,6 +1,6 @@
 //! How a node starts: its disk, its identity, its place in the cluster, its engine, its links.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -255,6 +255,7 @@ impl World {
         let topology = Topology::new(shared.me, &shared.membership());
         let core = Core::new((*shared.config).clone(), topology, bounds, shared.env.clock.now());
         Replica::set_clock(&*shared.engine, core.clock_verdict());
+        shared.engine.set_current_until(core.current_until());
         let rng = shared.env.rng.fork("replication.core");
         let (links, dialled) = (BTreeMap::new(), BTreeMap::new());
         let shared = shared.clone();
@@ -271,6 +272,7 @@ impl World {
             links,
             links_opened,
             buffered_bytes_max,
+            accepted: BTreeSet::new(),
             dialled,
         };
         let Some(machine) = self.machine(at.0) else { return };

@@ -79,6 +79,7 @@ impl Giver {
         while bytes < CHUNK_BYTES && chunk.records.len() + SCAN_RECORDS <= CHUNK_RECORDS && !self.is_over {
             // What others would not be served is not handed out either.
             self.handler.coordinator.refuse_if_unready()?;
+            self.handler.coordinator.require_current().await?;
             self.handler.holds(self.partition)?;
             let records =
                 self.handler.coordinator.engine.scan(self.partition, self.after, SCAN_RECORDS).await?;

@@ -156,6 +156,12 @@ impl Metrics {
         );
     }
 
+    /// How old the writes may be that this node lacks.
+    #[must_use]
+    pub fn lag(&self) -> Duration {
+        self.handler.replication.lag()
+    }
+
     fn replication(&self, page: &mut Page, membership: &Membership) {
         let replication = &self.handler.replication;
         let peers = replication.peers();
@@ -193,6 +199,11 @@ impl Metrics {
             self.handler.revocations_ages().into_iter().map(age).collect(),
         );
         page.gauge(
+            "sojourn_catch_up_lag_seconds",
+            "How old the writes may be that this node lacks; the value that /readyz?max_lag= checks",
+            self.lag().as_secs_f64(),
+        );
+        page.gauge(
             "sojourn_differing_partitions",
             "Partitions of which another node holds other records, though both know of the same writes",
             float(replication.differing_partitions() as u64),
@@ -221,7 +232,7 @@ impl Metrics {
         page.gauge(
             "sojourn_ready",
             "1 if this node takes calls",
-            flag(handler.coordinator.readiness.is_ready()),
+            flag(handler.coordinator.readiness.is_ready() && handler.coordinator.engine.is_current()),
         );
         page.gauge(
             "sojourn_clock_offset_seconds",

@@ -55,6 +55,7 @@ impl Coordinator {
         deadline: Deadline,
     ) -> Result<Vec<ListedSession>, Failure> {
         of.check()?;
+        self.require_current().await?;
         let now_ms = self.engine.trusted_wall_ms()?;
         let principal = self.load_principal(of.namespace, of.principal, now_ms).await?;
         let policy = self.load_policy(of.namespace).await?;
@@ -108,6 +109,7 @@ impl Coordinator {
     /// # Errors
     /// That cannot be told now.
     pub async fn is_live_by_key(&self, key: Key, deadline: Deadline) -> Result<bool, Failure> {
+        self.require_current().await?;
         let target = self.by_key(key);
         match self.find(target, deadline.left_to_wait(&*self.env.clock)).await? {
             Some(state) => self.is_live(target, &state, self.engine.trusted_wall_ms()?).await,

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::incarnation::{advance_incarnation, latest_start};
 use super::stored_log::StoredLog;
 use crate::engine::clock::ClockGuard;
+use crate::engine::currency::CurrentUntil;
 use crate::engine::error::EngineError;
 use crate::engine::feeds::commits::CommitRing;
 use crate::engine::feeds::ended_cache::EndedCache;
@@ -71,6 +72,7 @@ impl Engine {
             reads: Mutex::default(),
             counters: Counters::default(),
             throttle: Throttle::default(),
+            current_until: CurrentUntil::default(),
             population: Mutex::default(),
             checkpoint_wanted: Notify::new(),
             checkpointed: Notify::new(),

@@ -15,6 +15,13 @@ impl Engine {
         })
     }
 
+    /// How many of the entries that `wanted` names are not in [`Self::vector`].
+    #[must_use]
+    pub fn lacking(&self, partition: Partition, wanted: &VersionVector) -> u64 {
+        let Some(cell) = self.shared.cell(partition) else { return 0 };
+        cell.state.lock().vectors.lacking(wanted, || self.shared.env.clock.wall_ms())
+    }
+
     /// For each origin the number up to which a partition holds everything, except for entries that
     /// were refused or skipped.
     #[must_use]

@@ -1,14 +1,24 @@
 //! Remote entries whose timestamps are too far ahead of this node's clock, until they are due.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::engine::Engine;
 use crate::engine::log::LogEntry;
+use crate::session::Origin;
 
 /// Bounded in bytes. An entry that finds no room is dropped, and gossip brings it again.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Deferred {
     by_due_ms: BTreeMap<u64, Vec<LogEntry>>,
     bytes: usize,
+}
+
+impl Engine {
+    /// The origins of entries that wait until their timestamps are due.
+    #[must_use]
+    pub fn deferred_origins(&self) -> BTreeSet<Origin> {
+        self.shared.deferred.lock().by_due_ms.values().flatten().map(|entry| entry.origin).collect()
+    }
 }
 
 impl Deferred {

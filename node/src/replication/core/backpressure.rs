@@ -5,11 +5,9 @@
 
 use std::time::Duration;
 
+use super::currency::LAG_MAX;
 use super::link::Link;
 use super::{Context, Core, Effect, LEASE};
-
-/// A neighbor that is further behind no longer throttles writers.
-const LAG_MAX: Duration = Duration::from_secs(1);
 
 impl Core {
     pub(super) fn review_throttle(&mut self, context: &mut Context<'_>) {

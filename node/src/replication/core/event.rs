@@ -79,6 +79,15 @@ pub enum Event {
         /// It knows no leases.
         is_outdated: bool,
     },
+    /// Whether this node can open connections to a peer. A link that the peer has dialed does not prove it.
+    Dialable {
+        /// The peer.
+        peer: ReplicaId,
+        /// The link during which this was found.
+        link: u64,
+        /// False until a connection has worked.
+        is_dialable: bool,
+    },
     /// Whether this node serves requests, and so may own partitions.
     Serving(bool),
     /// Somebody reads or writes Redis keys here.
@@ -191,6 +200,8 @@ pub struct Beat {
 pub enum CloseReason {
     /// Nothing was heard for too long.
     Silent,
+    /// This process was paused, so the link holds outdated messages.
+    Paused,
     /// The peer is no longer part of the cluster.
     Removed,
     /// It confirmed what was never sent.
@@ -250,6 +261,11 @@ pub enum Effect {
     Release(Vec<Partition>),
     /// Go on without entries that no node holds any more.
     PassOver(Gap),
+    /// Tell the engine until when its state may be served.
+    Current {
+        /// On the monotonic clock; see [`super::Core::current_until`].
+        until: Duration,
+    },
     /// Make local writes wait for the region's replicas.
     Throttle {
         /// On the monotonic clock. Zero releases them.

@@ -55,7 +55,7 @@ impl Core {
         }
     }
 
-    fn shared_vectors(&self, peer: ReplicaId, held: &dyn Held) -> PartitionVectors {
+    pub(super) fn shared_vectors(&self, peer: ReplicaId, held: &dyn Held) -> PartitionVectors {
         let shared = self.peers.get(&peer).map_or(&[][..], |peer| &peer.shared);
         shared.iter().map(|partition| (*partition, held.vector(*partition))).collect()
     }
@@ -91,6 +91,9 @@ impl Core {
         let Some(link) = &mut peer.link else { return };
         let fresh = !std::mem::replace(&mut link.compared, true);
         let is_first = !std::mem::replace(&mut link.has_vectors, true);
+        if is_first {
+            self.await_vectors(from, &theirs, context);
+        }
         for (partition, vector) in theirs {
             if !self.topology.holds(from, partition) {
                 continue;

@@ -1,7 +1,7 @@
 //! Several cores on a simulated network: links are reliable and ordered while
 //! they last, like gRPC streams; a cut loses everything under way on them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -73,6 +73,7 @@ pub(super) struct Log {
     beyond: BTreeMap<Partition, u64>,
     /// Of this partition nothing beyond entries is taken.
     pub(super) refuses: Option<Partition>,
+    pub(super) deferred: BTreeSet<Origin>,
 }
 
 impl Log {
@@ -181,6 +182,10 @@ impl Held for Log {
         entries.is_some_and(|entries| entries.range(gap.first..=gap.last).next().is_some())
     }
 
+    fn deferred_origins(&self) -> BTreeSet<Origin> {
+        self.deferred.clone()
+    }
+
     fn is_kept(&self, partition: Partition) -> bool {
         !self.seen(partition).dots.is_empty() || self.beyond.get(&partition).is_some_and(|beyond| *beyond > 0)
     }
@@ -226,6 +231,8 @@ pub(super) struct Net {
     pub(super) entries_sent: usize,
     /// These nodes take nothing and answer nothing, though their links stay open.
     pub(super) stuck: Vec<u16>,
+    /// Batches are acknowledged, but their entries are not applied.
+    pub(super) drops_entries: bool,
 }
 
 impl Net {
@@ -254,6 +261,7 @@ impl Net {
             wan_entries: 0,
             entries_sent: 0,
             stuck: Vec::new(),
+            drops_entries: false,
         }
     }
 
@@ -363,6 +371,7 @@ impl Net {
                 let page = node.log.read(&ranges, bytes_max);
                 node.later.push_back(Event::LogRead { peer, link, page });
             }
+            Effect::Current { .. } => {}
             Effect::Throttle { until } => self.nodes.get_mut(&at).unwrap().throttled_until = until,
             Effect::StartTransfer { from, partition } => {
                 let theirs = self.nodes[&from.0].log.vector(partition);
@@ -452,6 +461,7 @@ impl Net {
             Frame::Message(message) => self.event(to, Event::Received { from, link, message }),
             Frame::Entries(entries, relay) => {
                 let taken = entries.len() as u64;
+                let entries = if self.drops_entries { Vec::new() } else { entries };
                 for entry in &entries {
                     self.nodes.get_mut(&to).unwrap().log.insert(entry.clone());
                     self.note_held(to, entry);

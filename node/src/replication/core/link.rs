@@ -127,6 +127,8 @@ pub(super) struct Link {
     pub(super) compared: bool,
     /// The peer has sent its vectors on this link.
     pub(super) has_vectors: bool,
+    /// This node can open connections to the peer, which forwarded requests need.
+    pub(super) is_dialable: bool,
     pub(super) last_heard: Duration,
     pub(super) round_trip: Option<Duration>,
     echo: Option<(u64, Duration)>,
@@ -149,6 +151,7 @@ impl Link {
             vectors_sent: PartitionVectors::new(),
             compared: false,
             has_vectors: false,
+            is_dialable: true,
             last_heard: now,
             round_trip: None,
             echo: None,

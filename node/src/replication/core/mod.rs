@@ -14,6 +14,8 @@
 //! - Peers whose vectors agree compare digests, and repair what differs ([`digests`]).
 //! - Heartbeats carry what a node holds, so that the others know how old what they know
 //!   of it may be ([`staleness`]).
+//! - A node that has started, was paused or has fallen behind does not serve from its own
+//!   state until it has caught up (`currency`).
 //! - Nodes of a region grant each other read leases and agree on owners ([`lease`]).
 //! - A peer that lacks more than the log holds is told so and asks for a transfer
 //!   of the partition's full states (`transfer`).
@@ -26,6 +28,7 @@ mod catch_up;
 mod clock;
 mod company;
 mod confirm;
+mod currency;
 mod digests;
 mod event;
 mod gaps;
@@ -41,7 +44,7 @@ mod sync;
 mod topology;
 mod transfer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 pub use clock::ClockBounds;
@@ -55,6 +58,7 @@ pub use topology::Topology;
 
 use self::clock::ClockWatch;
 use self::confirm::Confirmations;
+use self::currency::Currency;
 use self::digests::{Difference, Repair};
 use self::gaps::GapWatch;
 use self::lease::Leases;
@@ -72,6 +76,19 @@ use crate::session::{Origin, Partition, ReplicaId, VersionVector};
 pub trait Held {
     /// The version vector of a partition.
     fn vector(&self, partition: Partition) -> VersionVector;
+
+    /// How many of the entries that `wanted` names are missing in a partition.
+    fn lacking(&self, partition: Partition, wanted: &VersionVector) -> u64 {
+        let held = self.vector(partition);
+        wanted
+            .dots
+            .iter()
+            .map(|(origin, seq)| seq.saturating_sub(held.get(origin)))
+            .fold(0, u64::saturating_add)
+    }
+
+    /// The origins of entries that wait until their timestamps are due.
+    fn deferred_origins(&self) -> BTreeSet<Origin>;
 
     /// The highest entry held of each origin, holes before it or not.
     fn seen(&self, partition: Partition) -> VersionVector;
@@ -119,6 +136,7 @@ pub struct Core {
     /// Until then it waits for that.
     company_until: Duration,
     leases: Leases,
+    currency: Currency,
     recent_urgent: RecentUrgent,
     /// As last reported by [`Effect::Throttle`].
     throttled_until: Duration,
@@ -127,6 +145,10 @@ pub struct Core {
 /// What is known of another node.
 struct Peer {
     link: Option<Link>,
+    /// Which start of the peer was linked last.
+    origin: Option<Origin>,
+    /// When the last link that had exchanged vectors was last heard.
+    last_heard: Duration,
     /// Partitions that both hold.
     shared: Vec<Partition>,
     /// Entries that are not sent to this peer again: it has confirmed them, or has taken them from the link.
@@ -176,6 +198,7 @@ impl Core {
         let next_heartbeat = began + Duration::from_millis(config.heartbeat_ms);
         let company_until = began + dialled_within(&config);
         let clock = ClockWatch::new(clock_bounds, silence_max(&config), company_until, now);
+        let currency = Currency::new(&config, began);
         let mut core = Self {
             config,
             topology,
@@ -194,12 +217,14 @@ impl Core {
             had_company: false,
             company_until,
             leases: Leases::new(began),
+            currency,
             recent_urgent: RecentUrgent::default(),
             throttled_until: Duration::ZERO,
         };
         core.sync_peers(began);
         core.sync_neighbors(false, began);
         core.plan_sync();
+        core.end_return(began);
         core.clock.judge(now, core.peers.is_empty());
         core
     }
@@ -226,6 +251,7 @@ impl Core {
     pub fn handle(&mut self, event: Event, now: Now, held: &dyn Held, rng: &mut StdRng) -> Vec<Effect> {
         let Now { monotonic, wall_ms } = now;
         let mut context = Context { now: monotonic, wall_ms, held, rng, effects: Vec::new() };
+        self.notice_pause(&mut context);
         match event {
             Event::Topology(topology) => self.change_topology(topology, &mut context),
             Event::Connected { peer, link } => self.connected(peer, link, &mut context),
@@ -245,11 +271,15 @@ impl Core {
             }
             Event::RecordsCompared(compared) => self.records_compared(compared, &mut context),
             Event::Release { peer, is_outdated } => self.set_outdated(peer, is_outdated),
+            Event::Dialable { peer, link, is_dialable } => {
+                self.link(peer, link).into_iter().for_each(|link| link.is_dialable = is_dialable);
+            }
             Event::Serving(is_serving) => self.set_serving(is_serving, &mut context),
             Event::LeasesWanted => self.want_leases(&mut context),
             Event::Tick => self.tick(&mut context),
         }
         self.review_throttle(&mut context);
+        self.review_currency(&mut context);
         context.effects
     }
 
@@ -305,7 +335,10 @@ impl Core {
         let link = Link::new(id, context.now);
         // At once, so that a node whose clock is off learns it before it serves for long.
         context.send(origin.replica, Message::Heartbeat(link.beat(context.time())));
-        peer.link = Some(link);
+        if let Some(replaced) = peer.link.replace(link).filter(|replaced| replaced.has_vectors) {
+            peer.last_heard = replaced.last_heard;
+        }
+        peer.origin = Some(origin);
         // It may have crashed and forgotten unsynced entries, so nothing is known of it.
         peer.delivered.clear();
         peer.confirmed.clear();
@@ -326,6 +359,10 @@ impl Core {
         let Some(peer) = self.peers.get_mut(&replica) else { return };
         let Some(link) = peer.link.take_if(|link| link.id == id) else { return };
         peer.disconnected_since = context.now;
+        if link.has_vectors {
+            peer.last_heard = link.last_heard;
+        }
+        self.stop_awaiting(replica);
         self.differences.retain(|(of, _), _| *of != replica);
         self.reset_neighbor(replica, false, context.now);
         self.reroute(replica, link, context);
@@ -351,7 +388,7 @@ impl Core {
             }
             Message::GapsAsked(gaps) => Self::gaps_asked(from, gaps, context),
             Message::GapsShared(gaps) => self.gaps_shared(from, &gaps, context),
-            Message::Seen(vectors) => self.seen(from, vectors),
+            Message::Seen(vectors) => self.seen(from, vectors, context),
             Message::Heartbeat(beat) => self.beat(from, beat, context),
             Message::LeaseRequest(request) => self.grant_lease(from, request, context),
             Message::LeaseGrant(grant) => self.take_grant(from, grant, context),
@@ -360,7 +397,8 @@ impl Core {
         }
     }
 
-    fn seen(&mut self, from: ReplicaId, vectors: PartitionVectors) {
+    fn seen(&mut self, from: ReplicaId, vectors: PartitionVectors, context: &Context<'_>) {
+        self.await_own_writes(from, &vectors, context);
         if let Some(peer) = self.peers.get_mut(&from) {
             peer.reported.hear(vectors);
         }
@@ -389,6 +427,7 @@ impl Core {
     }
 
     fn tick(&mut self, context: &mut Context<'_>) {
+        self.tick_currency(context);
         self.tick_leases(self.wake_at(), context);
         self.judge_clock(context);
         let interval = Duration::from_millis(self.config.heartbeat_ms);
@@ -442,6 +481,8 @@ impl Peer {
     fn new(now: Duration) -> Self {
         Self {
             link: None,
+            origin: None,
+            last_heard: now,
             shared: Vec::new(),
             delivered: PartitionVectors::new(),
             confirmed: PartitionVectors::new(),

@@ -50,6 +50,12 @@ impl Core {
         links.map(|link| now.saturating_sub(link.last_heard)).max().unwrap_or_default()
     }
 
+    /// When a message last arrived on the open link to a peer.
+    #[must_use]
+    pub fn last_heard(&self, peer: ReplicaId) -> Option<Duration> {
+        Some(self.peers.get(&peer)?.link.as_ref()?.last_heard)
+    }
+
     /// The expected round trip to a peer.
     #[must_use]
     pub fn round_trip(&self, peer: ReplicaId) -> Duration {

@@ -39,7 +39,10 @@ impl Lone {
     }
 
     fn at(&mut self, ms: u64, event: Event) -> Vec<Effect> {
-        self.core.handle(event, at_wall(Duration::from_millis(ms)), &self.log, &mut self.rng)
+        let mut effects =
+            self.core.handle(event, at_wall(Duration::from_millis(ms)), &self.log, &mut self.rng);
+        effects.retain(|effect| !matches!(effect, Effect::Current { .. }));
+        effects
     }
 
     fn connect(&mut self, peer: u16) {
@@ -156,6 +159,7 @@ fn a_silent_link_is_closed() {
     node.connect(2);
     let beat = Message::Heartbeat(Beat { sent_us: 1, echo_us: 0, held_us: 0, wall_ms: 0 });
     node.receive(2_000, 2, beat);
+    node.at(2_500, Event::Tick);
     let close = Effect::Close { peer: ReplicaId(2), reason: CloseReason::Silent };
     assert!(!node.at(5_000, Event::Tick).contains(&close));
     assert!(node.at(5_001, Event::Tick).contains(&close));
@@ -303,6 +307,10 @@ fn a_peer_is_known_to_be_gone_once_it_had_time_to_link() {
     let beat = Beat { sent_us: 1, echo_us: 60_000, held_us: 0, wall_ms: 0 };
     lone.receive(100, 2, Message::Heartbeat(beat));
     assert_eq!(asked(&lone, 5_000)[&ReplicaId(2)], Duration::from_millis(40), "as it was measured");
+    for ms in [2_000, 4_000] {
+        lone.receive(ms, 2, Message::LayoutVersion(1));
+        lone.at(ms, Event::Tick);
+    }
     lone.at(6_000, Event::Disconnected { peer: ReplicaId(2), link: 2 });
     assert!(asked(&lone, 10_999).contains_key(&ReplicaId(2)) && asked(&lone, 11_000).is_empty());
 }

@@ -1,4 +1,4 @@
-//! Opening links: of each pair the node with the lower replica id dials.
+//! Opens links. Each node dials every peer that it has no link to, because either of the two may have a new address.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -14,13 +14,30 @@ use super::{Shared, hello};
 use crate::env::Rng;
 use crate::membership::{Node, NodeState};
 use crate::replication::core::{Event, GONE_AFTER, Topology};
-use crate::replication::fetch::{FetchError, Wanted};
 use crate::security::PeerIdentity;
-use crate::session::ReplicaId;
+use crate::session::{Origin, ReplicaId};
 use crate::transport::PeerExpectation;
 
 /// A link to another region that lasted this long is dialed again without backoff.
 const STABLE: Duration = Duration::from_secs(10);
+
+/// Which start of a peer a link leads to, and which of the two nodes dialed it.
+#[derive(Clone, Copy, Debug)]
+pub struct LinkOrigin {
+    /// The peer.
+    pub peer: Origin,
+    /// This node or the peer.
+    pub dialer: ReplicaId,
+}
+
+impl LinkOrigin {
+    /// Whether this new link replaces an open one. If both nodes dial concurrently, both must keep the same link: that of
+    /// the lower replica ID. Should that one be dead, it is closed for silence and the other node dials again.
+    #[must_use]
+    pub fn replaces(self, open: Self) -> bool {
+        self.peer != open.peer || self.dialer <= open.dialer
+    }
+}
 
 impl Shared {
     /// Follows the membership: tells the core and keeps one dialler a peer.
@@ -31,7 +48,7 @@ impl Shared {
             let current = membership.borrow_and_update().clone();
             self.handle(Event::Topology(Topology::new(self.me, &current)));
             for node in current.nodes.values() {
-                let dial = node.replica > self.me.replica && node.state != NodeState::Removed;
+                let dial = node.replica != self.me.replica && node.state != NodeState::Removed;
                 if dial && dialled.insert(node.replica) {
                     let shared = self.clone();
                     self.spawn("replication.dial", shared.keep_linked(node.replica));
@@ -53,7 +70,7 @@ impl Shared {
             let began = self.env.clock.monotonic();
             let end = tokio::select! {
                 () = self.stopping.cancelled() => return,
-                end = self.dial(&node) => end,
+                end = self.link_with(&node) => end,
             };
             // Neighbors that stay unlinked for `GONE_AFTER` each continue alone, so one broken connection must not cost
             // the backoff of an earlier outage.
@@ -85,8 +102,18 @@ impl Shared {
         ReplicationServiceClient::new(channel).max_decoding_message_size(self.message_bytes_max())
     }
 
+    /// Runs a link until it ends, or waits for the end of the one that the peer has dialed.
+    async fn link_with(self: &Arc<Self>, node: &Node) -> LinkEnd {
+        let accepted = self.state.lock().links.get(&node.replica).map(|link| link.closed.clone());
+        match accepted {
+            Some(closed) => closed.cancelled().await,
+            None => return self.dial(node).await,
+        }
+        LinkEnd::Closed
+    }
+
     async fn dial(self: &Arc<Self>, node: &Node) -> LinkEnd {
-        let (mut new, frames) = self.new_link(node.replica);
+        let (mut new, frames) = self.new_link(node.replica, self.me.replica);
         let mut client = self.client(node);
         let opened = self.in_time(async {
             let mut inbound = client.link(frames).await?.into_inner();
@@ -113,21 +140,6 @@ impl Shared {
         }
     }
 
-    /// Connects to a peer of another region that has dialled this node, so that a look-up there takes one round
-    /// trip and no more.
-    pub(super) async fn connect_back(self: Arc<Self>, peer: ReplicaId) {
-        let membership = self.membership();
-        let region = |replica: ReplicaId| membership.nodes.get(&replica).map(|node| &node.region);
-        if region(peer) == region(self.me.replica) {
-            return;
-        }
-        while let Err(FetchError::Slow(_)) = self.fetch_from(peer, &[], Wanted::State).await {
-            // As where a link cannot be opened: this connection may be from before a cut.
-            let Some(node) = self.member(peer).filter(|_| self.connected().contains(&peer)) else { return };
-            self.channels.forget(&node.address, &expectation(&node));
-        }
-    }
-
     /// Bounds connecting and the first answer.
     pub(super) async fn in_time<T>(
         &self,
@@ -140,6 +152,6 @@ impl Shared {
     }
 }
 
-fn expectation(node: &Node) -> PeerExpectation {
+pub(super) fn expectation(node: &Node) -> PeerExpectation {
     PeerExpectation::Node { name: node.name.clone(), region: node.region.clone() }
 }

@@ -96,6 +96,7 @@ impl State {
             Effect::SendEntries { to, entries, relay } => self.send(to, Outgoing::Entries { entries, relay }),
             Effect::Send { to, message } => self.send(to, Outgoing::Message(message)),
             Effect::Clock(verdict) => replica.set_clock(verdict),
+            Effect::Current { until } => replica.set_current_until(until),
             Effect::Throttle { until } => replica.throttle(until),
             Effect::PassOver(gap) => replica.pass_over(gap),
             Effect::Release(partitions) => replica.release(partitions),

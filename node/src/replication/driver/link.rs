@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use futures::Stream;
 use sojourn_proto::replication::v1 as pb;
@@ -12,7 +13,7 @@ use tracing::Span;
 
 use super::outgoing::{Outgoing, Sending, frames};
 use super::wire::{self, Inbound};
-use super::{OpenLink, Shared, hello};
+use super::{LinkOrigin, OpenLink, Shared, hello};
 use crate::replication::batch::{self, BatchContext, BatchLimits};
 use crate::replication::core::Event;
 use crate::replication::incoming_batch::IncomingBatch;
@@ -43,6 +44,7 @@ pub(super) enum LinkEnd {
 /// A link whose stream exists but whose peer has not said who it is.
 pub(super) struct NewLink {
     pub(super) features: hello::Features,
+    dialer: ReplicaId,
     sender: mpsc::Sender<Outgoing>,
     closed: CancellationToken,
 }
@@ -52,6 +54,7 @@ impl Shared {
     pub(super) fn new_link(
         &self,
         to: ReplicaId,
+        dialer: ReplicaId,
     ) -> (NewLink, impl Stream<Item = pb::Frame> + Send + 'static + use<>) {
         let (sender, queue) = mpsc::channel(QUEUE_MESSAGES_MAX);
         let closed = self.stopping.child_token();
@@ -71,7 +74,7 @@ impl Shared {
         };
         let first = hello::hello(&membership, self.me);
         let frames = frames(first, queue, sending, closed.clone());
-        (NewLink { features: hello::Features::default(), sender, closed }, frames)
+        (NewLink { features: hello::Features::default(), dialer, sender, closed }, frames)
     }
 
     /// Runs a link until it ends.
@@ -87,7 +90,10 @@ impl Shared {
             closed.cancel();
             return LinkEnd::Closed;
         }
-        let id = self.register(peer, new);
+        let Some(id) = self.register(peer, new) else {
+            closed.cancel();
+            return LinkEnd::Closed;
+        };
         tracing::info!(peer = %peer.replica, "replication link is open");
         let end = tokio::select! {
             () = closed.cancelled() => LinkEnd::Closed,
@@ -101,23 +107,37 @@ impl Shared {
         end
     }
 
-    fn register(self: &Arc<Self>, peer: Origin, new: NewLink) -> u64 {
-        let is_outdated = !new.features.supports_generations;
-        self.handle(Event::Release { peer: peer.replica, is_outdated });
+    /// Returns the link's number; none if an open link stays instead.
+    fn register(self: &Arc<Self>, peer: Origin, new: NewLink) -> Option<u64> {
+        let NewLink { features, dialer, sender, closed } = new;
+        let origin = LinkOrigin { peer, dialer };
+        let is_outdated = !features.supports_generations;
+        // The core must hear of concurrent links in the order in which they replace each other.
+        let _in_order = self.registering.lock();
         let id = {
             let mut state = self.state.lock();
+            let open = state.links.get(&peer.replica).filter(|open| !open.closed.is_cancelled());
+            if open.is_some_and(|open| !origin.replaces(open.origin)) {
+                return None;
+            }
             state.is_outdated.insert(peer.replica, is_outdated);
             state.links_opened += 1;
             let id = state.links_opened;
-            let NewLink { features, sender, closed } = new;
-            let link = OpenLink { id, features, sender, closed };
+            let link =
+                OpenLink { id, origin, features, sender, closed, responded_at: Duration::ZERO, probe: None };
             if let Some(older) = state.links.insert(peer.replica, link) {
                 older.closed.cancel();
             }
             id
         };
+        self.handle(Event::Release { peer: peer.replica, is_outdated });
         self.handle(Event::Connected { peer, link: id });
-        id
+        if dialer == peer.replica {
+            self.handle(Event::Dialable { peer: peer.replica, link: id, is_dialable: false });
+            // This also opens the connection, so that the first lookup there takes only one round trip.
+            self.probe(peer.replica, self.env.clock.monotonic());
+        }
+        Some(id)
     }
 
     fn unregister(self: &Arc<Self>, peer: ReplicaId, id: u64) {

@@ -5,6 +5,7 @@ mod effects;
 mod hello;
 mod link;
 mod outgoing;
+mod probe;
 mod sent;
 mod service;
 mod sync;
@@ -22,6 +23,7 @@ use sojourn_proto::replication::v1 as pb;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+pub use dial::LinkOrigin;
 pub use hello::{PROTOCOL_VERSION, Refusal, caller, check_caller, check_hello, hello};
 pub use sent::SentBytes;
 pub use service::ReplicationServer;
@@ -74,6 +76,7 @@ pub(in crate::replication) struct Shared {
     /// A report to the membership is under way.
     reporting: AtomicBool,
     sent: Arc<SentBytes>,
+    registering: Mutex<()>,
     company: watch::Sender<Company>,
     pub(in crate::replication) state: Mutex<State>,
 }
@@ -89,9 +92,13 @@ pub(in crate::replication) struct State {
 
 struct OpenLink {
     id: u64,
+    origin: LinkOrigin,
     features: hello::Features,
     sender: mpsc::Sender<Outgoing>,
     closed: CancellationToken,
+    /// When the peer last responded to a forwarded request or a probe.
+    responded_at: Duration,
+    probe: Option<probe::Probe>,
 }
 
 impl Replication {
@@ -112,6 +119,7 @@ impl Replication {
         let mut core = Core::new(config.clone(), topology, replica.clock_bounds(), now);
         let company = watch::Sender::new(core.company(now.monotonic));
         replica.set_clock(core.clock_verdict());
+        replica.set_current_until(core.current_until());
         let rng = env.rng.fork("replication.core");
         let region = Region::default();
         region.publish(core.lease_state(), core.topology(), true);
@@ -139,6 +147,7 @@ impl Replication {
             reports,
             reporting: AtomicBool::new(false),
             sent: Arc::default(),
+            registering: Mutex::new(()),
             company,
             state: Mutex::new(state),
         });
@@ -156,6 +165,19 @@ impl Replication {
     pub fn peers(&self) -> Vec<PeerState> {
         let now = self.shared.env.clock.monotonic();
         self.shared.state.lock().core.peers(now, &*self.shared.replica)
+    }
+
+    /// How old the writes may be that this node lacks; see [`Core::lag`].
+    #[must_use]
+    pub fn lag(&self) -> Duration {
+        let now = self.shared.env.clock.monotonic();
+        self.shared.state.lock().core.lag(now)
+    }
+
+    /// How many entries this node knows that it lacks.
+    #[must_use]
+    pub fn missing_entries(&self) -> u64 {
+        self.shared.state.lock().core.missing_entries(&*self.shared.replica)
     }
 
     /// Whether every member has reported since this node's start that it supports generations. A node cannot go back to

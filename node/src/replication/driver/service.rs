@@ -87,13 +87,12 @@ impl ReplicationService for Service {
                 _ => tracing::warn!(caller = %identity, %refusal, "refused a replication link"),
             },
         )?;
-        let (mut new, frames) = shared.new_link(peer.replica);
+        let (mut new, frames) = shared.new_link(peer.replica, peer.replica);
         new.features = features;
         let running = shared.clone();
         shared.spawn("replication.link", async move {
             running.run_link(peer, new, inbound).await;
         });
-        shared.spawn("replication.way_back", shared.clone().connect_back(peer.replica));
         Ok(Response::new(Box::pin(frames.map(Ok))))
     }
 

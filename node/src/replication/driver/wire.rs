@@ -82,6 +82,7 @@ pub(super) fn encode(message: Message) -> pb::Frame {
         }
         Message::LeaseGrant(grant) => Kind::LeaseGrant(pb::LeaseGrant {
             requested_us: grant.requested_us,
+            cannot_dial: grant.cannot_dial,
             is_granted: grant.is_granted,
             respected_claim: grant.respected_claim,
             claim: grant.claim,
@@ -133,6 +134,7 @@ pub(super) fn decode(frame: pb::Frame) -> Result<Inbound, FrameError> {
         }
         Kind::LeaseGrant(grant) => Message::LeaseGrant(LeaseGrant {
             requested_us: grant.requested_us,
+            cannot_dial: grant.cannot_dial,
             is_granted: grant.is_granted,
             respected_claim: grant.respected_claim,
             claim: grant.claim,

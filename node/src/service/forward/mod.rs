@@ -4,6 +4,8 @@ pub(crate) mod decode;
 pub(crate) mod encode;
 mod sealed_ids;
 
+use std::collections::VecDeque;
+
 use futures::stream::{FuturesUnordered, StreamExt};
 use sojourn_proto::session::v1::pipeline_reply::Reply;
 use tracing::Instrument;
@@ -18,19 +20,18 @@ use crate::telemetry::traces;
 
 impl Service {
     /// Returns the response of the first of these replicas that has one. While one is silent, an idempotent request is
-    /// also sent to the next.
+    /// also sent to the next. Any other request is sent only to a replica that has just responded, if there is one.
     pub(super) async fn forward(
         &self,
         namespace: &str,
         session_id: &str,
         operation: &Operation,
-        replicas: Vec<ReplicaId>,
+        mut replicas: Vec<ReplicaId>,
         origin: Origin,
         deadline: Deadline,
     ) -> Result<Response, Failure> {
         if origin == Origin::Peer {
-            let message =
-                "the call was passed on by a node with another layout; the layouts are about to agree";
+            let message = "this replica is catching up, or the request was forwarded under another layout";
             return Err(Failure::new(Reason::NoReplica, message));
         }
         let pass_on = |replica| {
@@ -43,10 +44,14 @@ impl Service {
             async move { (replica, passed.instrument(traces::part("forward")).await) }
         };
         let mut refused = None;
-        let mut replicas = replicas.into_iter();
+        replicas.sort_by_cached_key(|replica| self.replication.is_suspect(*replica));
+        let mut replicas = VecDeque::from(replicas);
         let mut asked = FuturesUnordered::new();
         loop {
-            let next = replicas.next();
+            let next = match is_idempotent(operation) {
+                true => replicas.pop_front(),
+                false => self.take_responsive(&mut replicas).await,
+            };
             asked.extend(next.map(pass_on));
             let patience =
                 next.filter(|_| is_idempotent(operation)).map(|replica| self.replication.patience(replica));
@@ -55,7 +60,10 @@ impl Service {
                     Some(answered) => answered,
                     None => break,
                 },
-                () = tokio::time::sleep(patience.unwrap_or_default()), if patience.is_some() => continue,
+                () = tokio::time::sleep(patience.unwrap_or_default()), if patience.is_some() => {
+                    next.into_iter().for_each(|replica| self.replication.suspect(replica));
+                    continue;
+                }
             };
             match outcome {
                 // It knows another layout than this node, or takes no calls now, and has done nothing.
@@ -77,6 +85,18 @@ impl Service {
         }
         let unreached = || Failure::new(Reason::NoReplica, "no replica of the session could be reached");
         Err(refused.unwrap_or_else(unreached))
+    }
+
+    /// Removes the first replica that responds now. If none does, they may all be slow, so it is simply the first.
+    async fn take_responsive(&self, replicas: &mut VecDeque<ReplicaId>) -> Option<ReplicaId> {
+        if replicas.len() > 1 {
+            for (at, replica) in replicas.iter().enumerate() {
+                if self.replication.is_responsive(*replica).await {
+                    return replicas.remove(at);
+                }
+            }
+        }
+        replicas.pop_front()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Opening links, as the driver does: of each pair the node with the lower replica id dials.
+//! Opening links, as the driver does: each node dials every peer that it has no link to.
 
 use sojourn_node::env::Rng;
 use sojourn_node::membership::{Membership, NodeState};
@@ -23,7 +23,7 @@ impl World {
         let me = run.shared.me.replica;
         let wait_ms = run.shared.config.reconnect_ms_min;
         for node in membership.nodes.values() {
-            let dial = node.replica > me && node.state != NodeState::Removed;
+            let dial = node.replica != me && node.state != NodeState::Removed;
             let Some(run) = self.running(at) else { return };
             if dial && !run.dialled.contains_key(&node.replica) {
                 run.dialled.insert(node.replica, wait_ms);
@@ -34,6 +34,10 @@ impl World {
 
     fn dial(&mut self, at: (NodeId, u64), peer: ReplicaId) {
         let Some(run) = self.running(at) else { return };
+        if run.links.contains_key(&peer) {
+            run.accepted.insert(peer);
+            return;
+        }
         let membership = run.shared.membership();
         let (me, timeout_ms) = (run.shared.me, run.shared.config.connect_timeout_ms);
         let node = membership.nodes.get(&peer).filter(|node| node.state != NodeState::Removed);
@@ -59,7 +63,17 @@ impl World {
     pub(super) fn redial(&mut self, conn: u64) {
         let Some((peer, began_us)) = self.dials.remove(&conn) else { return };
         let Some(at) = self.conns.get(&conn).map(|open| open.end(0).at()) else { return };
-        let lasted_us = self.now_us() - began_us;
+        self.dial_later(at, peer, self.now_us() - began_us);
+    }
+
+    /// A link has ended. If the peer had dialed it, this node's dialer was waiting for that.
+    pub(super) fn redial_after_accepted(&mut self, at: (NodeId, u64), peer: ReplicaId) {
+        if self.running(at).is_some_and(|run| run.accepted.remove(&peer)) {
+            self.dial_later(at, peer, STABLE_US);
+        }
+    }
+
+    fn dial_later(&mut self, at: (NodeId, u64), peer: ReplicaId, lasted_us: u64) {
         let Some(run) = self.running(at) else { return };
         let (min_ms, max_ms) = (run.shared.config.reconnect_ms_min, run.shared.config.reconnect_ms_max);
         let Some(wait_ms) = run.dialled.get_mut(&peer) else { return };

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use sojourn_node::engine::LogEntry;
+use sojourn_node::replication::LinkOrigin;
 use sojourn_node::replication::batch::{BatchContext, Decoder, Encoder};
 use sojourn_node::replication::core::{Event, Message};
 use sojourn_node::session::Origin;
@@ -95,10 +96,15 @@ impl World {
         let Some(open) = self.conns.get(&conn) else { return };
         let at = open.end(side).at();
         let Some(run) = self.running(at) else { return };
+        let origin =
+            LinkOrigin { peer, dialer: if side == 0 { run.shared.me.replica } else { peer.replica } };
+        if run.links.get(&peer.replica).is_some_and(|open| !origin.replaces(open.origin)) {
+            return self.close(conn, side);
+        }
         run.links_opened += 1;
         let (id, me) = (run.links_opened, run.shared.me);
         let partition_count = run.shared.engine.config().partition_count;
-        let older = run.links.insert(peer.replica, OpenLink { id, conn, side });
+        let older = run.links.insert(peer.replica, OpenLink { id, conn, side, origin });
         let context = |sender| BatchContext { sender, partition_count };
         let (encoder, decoder) = (Encoder::new(context(me)), Decoder::new(context(peer)));
         if let Some(open) = self.conns.get_mut(&conn) {
@@ -135,6 +141,7 @@ impl World {
             }
             self.trace(&("unlinked", at, peer));
             self.handle(at, Event::Disconnected { peer, link: link.id });
+            self.redial_after_accepted(at, peer);
         }
         if side == 0 {
             self.redial(conn);

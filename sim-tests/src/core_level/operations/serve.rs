@@ -42,6 +42,7 @@ enum Done {
 pub(super) async fn serve(me: &Me, node: &Shared, request: Request, timeout: Duration) -> Option<Served> {
     let coordinator = me.upgrade()?.lock().running(node.at())?.coordinator.clone();
     if coordinator.refuse_if_unready().is_err()
+        || !node.engine.is_current()
         || !node.membership().takes_calls(node.me.replica)
         || coordinator.place(request.target.partition) != Place::Here
     {

@@ -78,6 +78,17 @@ impl Vectors {
             && self.recently_refused(now_ms).all(|dot| dot.seq > wanted.get(&dot.origin))
     }
 
+    /// How many of the entries that `wanted` names are not in [`Self::advertised`].
+    pub(in crate::engine) fn lacking(&self, wanted: &VersionVector, now_ms: impl FnOnce() -> u64) -> u64 {
+        let advertised = (!self.refused.is_empty()).then(|| self.advertised(now_ms()));
+        let held = advertised.as_ref().unwrap_or(&self.contiguous);
+        wanted
+            .dots
+            .iter()
+            .map(|(origin, seq)| seq.saturating_sub(held.get(origin)))
+            .fold(0, u64::saturating_add)
+    }
+
     /// Entries in the contiguous part that were refused a short while ago.
     fn recently_refused(&self, now_ms: u64) -> impl Iterator<Item = &Dot> {
         let recent =

@@ -29,7 +29,6 @@ pub use acknowledge::Awaiting;
 
 use super::{Context, Core, Message, dialled_within};
 use crate::replication::vectors::PartitionVectors;
-use crate::session::epoch::covers;
 use crate::session::{Origin, Partition, ReplicaId, VersionVector};
 
 /// How long a lease is valid, and so the longest that a write waits for a silent replica.
@@ -64,6 +63,8 @@ pub struct LeaseRequest {
 pub struct LeaseGrant {
     /// From the request.
     pub requested_us: u64,
+    /// The sender cannot open connections to the receiver, so it could not send writes to it as an owner.
+    pub cannot_dial: bool,
     /// False if the receiver is so far behind that the sender's writes do not wait for it.
     pub is_granted: bool,
     /// The receiver's claim that the sender already respected before this request.
@@ -113,6 +114,8 @@ pub(super) struct Leases {
 struct Neighbor {
     is_outdated: bool,
     is_gone: bool,
+    /// As its last grant on this link reported.
+    cannot_dial: bool,
     /// The number of its claim; 0: none. `None`: unknown, so it may have one.
     claim: Option<u64>,
     /// When this node last granted it a lease.
@@ -170,9 +173,11 @@ impl Core {
     #[must_use]
     pub fn lease_state(&self) -> LeaseState {
         let leases = &self.leases;
+        // Leases cover only the writes of this region. Logouts from other regions need this bound.
+        let current_until = self.current_until();
         let mut state = LeaseState {
-            read_until: Duration::MAX,
-            write_until: if leases.claim == 0 { Duration::ZERO } else { Duration::MAX },
+            read_until: current_until,
+            write_until: if leases.claim == 0 { Duration::ZERO } else { current_until },
             wanted_until: if leases.neighbors.is_empty() { Duration::MAX } else { leases.wanted_until },
             ..LeaseState::default()
         };
@@ -224,6 +229,7 @@ impl Core {
         neighbor.pending.clear();
         neighbor.asked_since = None;
         neighbor.behind_since = None;
+        neighbor.cannot_dial = false;
         if is_linked {
             // It may have started again, and then numbers its claims from 1.
             neighbor.claim = neighbor.claim.filter(|claim| *claim == 0);
@@ -296,12 +302,13 @@ impl Core {
         }
     }
 
-    fn review_claim(&mut self, context: &mut Context<'_>) {
+    pub(super) fn review_claim(&mut self, context: &mut Context<'_>) {
         let is_behind = |neighbor: &Neighbor| {
             let is_long = |since| context.now.saturating_sub(since) > BEHIND_MAX;
-            !neighbor.is_gone && neighbor.behind_since.is_some_and(is_long)
+            !neighbor.is_gone && (neighbor.cannot_dial || neighbor.behind_since.is_some_and(is_long))
         };
-        if !self.leases.is_serving || self.leases.neighbors.values().any(is_behind) {
+        let may_own = self.leases.is_serving && context.now < self.current_until();
+        if !may_own || self.leases.neighbors.values().any(is_behind) {
             self.leases.claim = 0;
         } else if self.leases.claim == 0 && context.now < self.lease_state().read_until {
             self.leases.claims_made += 1;
@@ -352,6 +359,11 @@ impl Core {
         }
         let grant = LeaseGrant {
             requested_us: request.sent_us,
+            cannot_dial: self
+                .peers
+                .get(&to)
+                .and_then(|peer| peer.link.as_ref())
+                .is_some_and(|link| !link.is_dialable),
             is_granted,
             respected_claim,
             claim: self.leases.claim,
@@ -394,6 +406,7 @@ impl Core {
         let is_compatible = is_same_placement || grant.layout_version < version && grant.claim == 0;
         let until = if grant.is_granted && is_compatible { requested_at + LEASE } else { Duration::ZERO };
         neighbor.note_claim(grant.claim);
+        neighbor.cannot_dial = grant.cannot_dial;
         neighbor.is_gone = false;
         neighbor.asked_since = None;
         // A grantor that lags behind the layout is the one that has to yield.
@@ -421,7 +434,7 @@ impl Core {
     pub(super) fn cover_grants(&mut self, context: &mut Context<'_>) {
         let me = self.topology.me().replica;
         let is_lacking = |partition: &Partition, listed: &mut VersionVector| {
-            self.topology.serves(me, *partition) && !covers(&context.held.vector(*partition), listed)
+            self.topology.serves(me, *partition) && context.held.lacking(*partition, listed) > 0
         };
         let mut has_new_lease = false;
         for neighbor in self.leases.neighbors.values_mut() {

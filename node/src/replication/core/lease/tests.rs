@@ -5,6 +5,7 @@ use crate::env::Rng;
 use crate::replication::ReplicationConfig;
 use crate::replication::core::Event;
 use crate::replication::core::harness::{Net, layout, origin};
+use crate::session::epoch::covers;
 
 const NODES: [u16; 3] = [1, 2, 3];
 const PARTITION: Partition = Partition(0);

@@ -31,6 +31,10 @@ impl Held for Upto {
         0
     }
 
+    fn deferred_origins(&self) -> std::collections::BTreeSet<crate::session::Origin> {
+        Default::default()
+    }
+
     fn is_kept(&self, _: Partition) -> bool {
         true
     }

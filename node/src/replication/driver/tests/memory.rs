@@ -168,6 +168,10 @@ impl Held for Memory {
         0
     }
 
+    fn deferred_origins(&self) -> std::collections::BTreeSet<crate::session::Origin> {
+        Default::default()
+    }
+
     fn is_kept(&self, partition: Partition) -> bool {
         !self.vector_of(partition).dots.is_empty()
     }
@@ -265,6 +269,8 @@ impl Replica for Memory {
         }
         page
     }
+
+    fn set_current_until(&self, _: std::time::Duration) {}
 
     fn throttle(&self, _: std::time::Duration) {}
 
