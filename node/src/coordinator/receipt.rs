@@ -6,7 +6,6 @@ use bytes::Bytes;
 
 use super::{Attempt, CausalToken, Coordinator, Deadline, Progress, Target, Wait};
 use crate::replication::Coverage;
-use crate::session::epoch::covers;
 use crate::session::{Liveness, Partition, SessionView, VersionVector};
 use crate::status::Failure;
 
@@ -122,13 +121,14 @@ impl Coordinator {
     ) -> Receipt {
         let wait = deadline.left_to_wait(&*self.env.clock);
         let is_reached = |coverage: &Coverage| awaited.is_reached(coverage);
-        let regions = self.replicas.wait_coverage(partition, vector, &is_reached, wait).await;
+        let wanted = self.engine.receipt_vector(partition, vector.clone());
+        let regions = self.replicas.wait_coverage(partition, &wanted, &is_reached, wait).await;
         Receipt { regions, token: CausalToken::encode(partition, vector) }
     }
 
     /// This replica has passed over the entry, because no node held it any more.
     fn is_lost(&self, target: Target, vector: &VersionVector, progress: &Progress) -> Attempt<bool> {
-        if !covers(&self.engine.vector(target.partition), vector) {
+        if self.engine.lacking(target.partition, vector) > 0 {
             return Ok(false);
         }
         let Some(state) = progress.loaded.state(&self.engine, target.key)? else { return Ok(false) };

@@ -1,6 +1,6 @@
 //! How far a reader has come in one partition.
 
-use crate::session::{Dot, Origin, VersionVector};
+use crate::session::{Dot, Origin, Retired, VersionVector};
 
 /// Numbers passed over that are remembered, in ranges; the oldest are forgotten first.
 const HOLES_MAX: usize = 64;
@@ -20,18 +20,20 @@ pub enum Offer {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     vector: VersionVector,
+    /// Origins that the reader is done with, and that `vector` omits.
+    retired: Retired,
     /// Vacant numbers below: what was refused may come in a sound copy after all.
     holes: Vec<(Origin, u64, u64)>,
 }
 
 impl Progress {
-    /// Goes on after this vector.
+    /// Continues after this vector and these retired origins.
     #[must_use]
-    pub fn after(mut vector: VersionVector) -> Self {
+    pub fn after(mut vector: VersionVector, retired: Retired) -> Self {
         if planted!(FeedBeginsTooLate) {
             vector.dots.values_mut().for_each(|seq| *seq += 1);
         }
-        Self { vector, holes: Vec::new() }
+        Self { vector, retired, holes: Vec::new() }
     }
 
     /// What was told.
@@ -40,10 +42,36 @@ impl Progress {
         &self.vector
     }
 
+    /// The retired origins that the reader is done with.
+    #[must_use]
+    pub fn retired(&self) -> &Retired {
+        &self.retired
+    }
+
+    /// Whether everything that a version vector names was told.
+    #[must_use]
+    pub fn covers(&self, wanted: &VersionVector) -> bool {
+        let is_told = |(origin, seq): (&Origin, &u64)| {
+            self.vector.get(origin) >= *seq || *origin == Origin::RETIRED || self.retired.contains(*origin)
+        };
+        wanted.dots.iter().all(is_told)
+    }
+
+    /// Forgets retired origins. Returns false if some of their entries were never told.
+    pub fn retire(&mut self, floors: &Retired) -> bool {
+        let is_complete = self.retired.agrees(&self.vector, floors);
+        self.retired.merge(floors);
+        self.vector.dots.retain(|origin, _| !floors.contains(*origin));
+        self.holes.retain(|(origin, ..)| !floors.contains(*origin));
+        is_complete
+    }
+
     /// Takes an entry that has just entered the log, if it is its turn.
     pub fn offer(&mut self, dot: Dot) -> Offer {
         let told = self.vector.get(&dot.origin);
-        if dot.seq == told + 1 {
+        if self.retired.contains(dot.origin) {
+            Offer::Known
+        } else if dot.seq == told + 1 {
             self.set(dot.origin, dot.seq);
             Offer::Next
         } else if dot.seq > told {
@@ -144,7 +172,10 @@ mod tests {
         progress.lose(dot(1, 0).origin, 9);
         assert_eq!(progress.offer(dot(1, 5)), Offer::Known);
         assert_eq!(progress.offer(dot(1, 10)), Offer::Next);
-        assert_eq!(Progress::after(progress.vector().clone()).offer(dot(1, 10)), Offer::Known);
+        assert_eq!(
+            Progress::after(progress.vector().clone(), Retired::default()).offer(dot(1, 10)),
+            Offer::Known
+        );
     }
 
     proptest! {
@@ -161,7 +192,7 @@ mod tests {
             let (mut progress, mut told) = (Progress::default(), Vec::new());
             for (number, arrival) in arrivals.iter().enumerate() {
                 if replaced.contains(&number) {
-                    progress = Progress::after(progress.vector().clone());
+                    progress = Progress::after(progress.vector().clone(), Retired::default());
                 }
                 if progress.offer(*arrival) == Offer::Next {
                     told.push(*arrival);

@@ -19,7 +19,9 @@ use crate::engine::{
 };
 use crate::env::Environment;
 use crate::membership::{Change, Members, MembershipWatch};
-use crate::session::{DecodeLimits, Key, Liveness, Origin, Partition, ReplicaId, SessionView, VersionVector};
+use crate::session::{
+    DecodeLimits, Key, Liveness, Origin, Partition, ReplicaId, Retired, SessionView, VersionVector,
+};
 use crate::transport::PeerChannels;
 
 impl Replication {
@@ -77,6 +79,10 @@ impl Held for Engine {
 
     fn lacking(&self, partition: Partition, wanted: &VersionVector) -> u64 {
         Self::lacking(self, partition, wanted)
+    }
+
+    fn retired(&self, partition: Partition) -> Retired {
+        Self::retired(self, partition)
     }
 
     fn deferred_origins(&self) -> BTreeSet<Origin> {
@@ -177,6 +183,10 @@ impl Replica for Engine {
 
     fn set_current_until(&self, until: Duration) {
         Self::set_current_until(self, until);
+    }
+
+    fn retire(&self, partition: Partition, floors: Retired) {
+        Self::retire(self, partition, floors);
     }
 
     fn throttle(&self, until: Duration) {

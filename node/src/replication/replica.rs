@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::core::{ClockBounds, Held};
 use crate::engine::{ClockVerdict, Covered, Gap, LogEntry, LogPage, LogRange};
-use crate::session::{Dot, Key, Origin, Partition, ReplicaId, VersionVector};
+use crate::session::{Dot, Key, Origin, Partition, ReplicaId, Retired, VersionVector};
 
 /// The engine could not do it, for example because its disk failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -117,6 +117,9 @@ pub trait Replica: Held + Send + Sync + 'static {
 
     /// Reads about `bytes_max` of the ranges from the log; at least one entry if there is any.
     async fn read_log(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage;
+
+    /// Drops origins from a partition's version vector. The records must contain all their writes.
+    fn retire(&self, partition: Partition, floors: Retired);
 
     /// Notes until when the state may be served, on the monotonic clock.
     fn set_current_until(&self, until: Duration);

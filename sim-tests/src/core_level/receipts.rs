@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use sojourn_node::session::epoch::covers;
 use sojourn_node::session::{Partition, VersionVector};
 
 use super::node::Running;
@@ -31,7 +30,9 @@ impl World {
 
     fn look_at_receipt(&mut self, at: (NodeId, u64), mut receipt: Receipt) {
         let Some(run) = self.running(at) else { return };
-        let (regions, is_lost) = (run.coverage(receipt.partition, &receipt.vector), receipt.is_lost(run));
+        let wanted = run.shared.engine.receipt_vector(receipt.partition, receipt.vector.clone());
+        let regions = run.coverage(receipt.partition, &wanted);
+        let is_lost = receipt.is_lost(run);
         let is_over = regions.values().all(|region| region.complete);
         let applied = regions.into_iter().filter(|(_, region)| region.complete && !is_lost);
         for (region, _) in applied.collect::<Vec<_>>() {
@@ -67,7 +68,7 @@ impl Receipt {
         let engine = &run.shared.engine;
         let Some(Some(record)) = engine.try_read(Sessions::key(self.session)) else { return false };
         let now_ms = run.shared.env.clock.wall_ms();
-        covers(&engine.vector(self.partition), &self.vector)
+        engine.lacking(self.partition, &self.vector) == 0
             && matches!(shown(&record.state, now_ms), Shown::Live(_))
     }
 }

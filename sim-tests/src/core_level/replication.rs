@@ -58,6 +58,12 @@ impl World {
                     run.shared.engine.set_current_until(until);
                 }
             }
+            Effect::Retire(floors) => {
+                self.trace(&("retire", at, floors.len()));
+                if let Some(run) = self.running(at) {
+                    floors.into_iter().for_each(|(partition, it)| run.shared.engine.retire(partition, it));
+                }
+            }
             Effect::Throttle { until } => {
                 if let Some(run) = self.running(at) {
                     run.shared.engine.throttle(until);

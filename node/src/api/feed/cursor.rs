@@ -1,8 +1,9 @@
 //! Cursors of the change feed: how far a reader has come in one partition.
 //!
 //! A cursor is `version (1 byte), expiry frontier (milliseconds as a varint, key as 16
-//! bytes), then what was told as a causal token`. Version 1 is below. The key is that
-//! of the last session told as expired: it is of no use as an id.
+//! bytes), then what was told as a causal token`. The key is that of the last session
+//! told as expired: it is of no use as an ID. Version 2 has the floors of retired origins
+//! before the token, as a length and a second token.
 
 use bytes::Bytes;
 use sojourn_proto::feed::v1 as pb;
@@ -11,9 +12,10 @@ use crate::api::status::{Failure, Reason};
 use crate::coordinator::CausalToken;
 use crate::feed::{Frontier, Progress};
 use crate::session::varint::{put, take};
-use crate::session::{Key, Partition};
+use crate::session::{Key, Partition, Retired};
 
 const VERSION: u8 = 1;
+const WITH_RETIRED: u8 = 2;
 
 /// Longest cursor that is read, in bytes; one of 1 000 origins takes about 8 000.
 const CURSOR_BYTES_MAX: usize = 16 * 1024;
@@ -32,9 +34,15 @@ impl Cursor {
         progress: &Progress,
         expired: Frontier,
     ) -> pb::PartitionCursor {
-        let mut cursor = vec![VERSION];
+        let has_retired = !progress.retired().is_empty();
+        let mut cursor = vec![if has_retired { WITH_RETIRED } else { VERSION }];
         put(&mut cursor, expired.ms);
         cursor.extend_from_slice(&expired.key.0);
+        if has_retired {
+            let floors = CausalToken::encode(partition, &progress.retired().to_vector());
+            put(&mut cursor, floors.len() as u64);
+            cursor.extend_from_slice(&floors);
+        }
         cursor.extend_from_slice(&CausalToken::encode(partition, progress.vector()));
         pb::PartitionCursor { partition: partition.0.into(), cursor: Bytes::from(cursor) }
     }
@@ -56,11 +64,22 @@ fn read(partition: Partition, cursor: &[u8]) -> Option<Cursor> {
     if cursor.len() > CURSOR_BYTES_MAX {
         return None;
     }
-    let mut rest = cursor.strip_prefix(&[VERSION])?;
+    let (version, mut rest) = cursor.split_first()?;
     let ms = take(&mut rest).ok()?;
-    let (key, token) = rest.split_first_chunk::<16>()?;
-    let token = CausalToken::decode(token).ok().filter(|token| token.partition == partition)?;
-    Some(Cursor { progress: Progress::after(token.vector), expired: Frontier { ms, key: Key(*key) } })
+    let (key, mut rest) = rest.split_first_chunk::<16>()?;
+    let vector = |token| Some(CausalToken::decode(token).ok().filter(|it| it.partition == partition)?.vector);
+    let retired = match *version {
+        VERSION => Retired::default(),
+        WITH_RETIRED => {
+            let length = usize::try_from(take(&mut rest).ok()?).ok()?;
+            Retired::from_vector(&vector(rest.split_off(..length)?)?)
+        }
+        _ => return None,
+    };
+    Some(Cursor {
+        progress: Progress::after(vector(rest)?, retired),
+        expired: Frontier { ms, key: Key(*key) },
+    })
 }
 
 #[cfg(test)]
@@ -76,7 +95,9 @@ mod tests {
             let origin = Origin { replica: ReplicaId(number as u16 + 1), incarnation: 7 };
             vector.dots.insert(origin, *seq);
         }
-        Cursor { progress: Progress::after(vector), expired: Frontier { ms, key: Key([9; 16]) } }
+        let retired = Retired::default().extended(&vector, |origin| origin.replica.0 % 4 == 0);
+        vector.dots.retain(|origin, _| !retired.contains(*origin));
+        Cursor { progress: Progress::after(vector, retired), expired: Frontier { ms, key: Key([9; 16]) } }
     }
 
     proptest! {

@@ -19,7 +19,6 @@ use crate::directory::{Ends, ends};
 use crate::engine::{LogEntry, LogPlace};
 use crate::feed::{Due, Frontier, Happened, Offer, Progress, due, judge};
 use crate::membership::MembershipWatch;
-use crate::session::epoch::covers;
 use crate::session::{Dot, Key, Partition, ReplicaId, Session, SessionView};
 
 /// Entries taken from the newest part of the log in one go.
@@ -82,9 +81,9 @@ impl Watcher {
             .unwrap_or_else(|| Frontier::end_of(handler.coordinator.env.clock.wall_ms()));
         let part = |partition, cursor: Option<Cursor>| {
             let is_behind = cursor.is_some();
-            let cursor = cursor.unwrap_or_else(|| Cursor {
-                progress: Progress::after(engine.held(partition)),
-                expired: now,
+            let cursor = cursor.unwrap_or_else(|| {
+                let (held, retired) = engine.held(partition);
+                Cursor { progress: Progress::after(held, retired), expired: now }
             });
             let Cursor { progress, expired } = cursor;
             Part { progress, expired, next_expiry_ms: 0, is_behind, has_early: true, has_moved: true }
@@ -190,15 +189,16 @@ impl Watcher {
 
     async fn read_by_vector(&mut self, partition: Partition) {
         let Some(part) = self.parts.get_mut(&partition) else { return };
-        let beyond = self.handler.coordinator.engine.entries_beyond(partition, part.progress.vector()).await;
+        let engine = &self.handler.coordinator.engine;
+        let beyond = engine.entries_beyond(partition, part.progress.vector(), part.progress.retired()).await;
         part.is_behind = !beyond.is_empty();
-        part.has_early &= part.is_behind
-            || !covers(part.progress.vector(), &self.handler.coordinator.engine.seen(partition));
+        part.has_early &= part.is_behind || !part.progress.covers(&engine.seen(partition));
         part.has_moved |= part.is_behind;
         for (origin, last) in beyond.vacant {
             part.progress.pass_over(origin, last);
         }
-        let has_missed = !beyond.lost.is_empty();
+        let has_missed_retired = beyond.retired.is_some_and(|floors| !part.progress.retire(&floors));
+        let has_missed = has_missed_retired || !beyond.lost.is_empty();
         for (origin, last) in beyond.lost {
             part.progress.lose(origin, last);
         }

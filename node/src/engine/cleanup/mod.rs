@@ -4,5 +4,6 @@
 mod deadline;
 mod idle;
 pub(super) mod release;
+mod retire;
 pub(super) mod schedule;
 mod sweep;

@@ -11,7 +11,7 @@ use std::sync::atomic::Ordering;
 use crate::engine::Engine;
 use crate::engine::log::{EntryView, LogEntry, LogPlace, Run};
 use crate::engine::shared::Shared;
-use crate::session::{Origin, Partition, VersionVector};
+use crate::session::{Origin, Partition, Retired, VersionVector};
 
 /// The next part of what one partition's log holds beyond a version vector.
 #[derive(Debug, Default)]
@@ -22,13 +22,15 @@ pub struct Beyond {
     pub vacant: Vec<(Origin, u64)>,
     /// For an origin: entries up to this number are held, but no longer in the log.
     pub lost: Vec<(Origin, u64)>,
+    /// The partition's retired origins, if the reader does not know them all and the log has no more of their entries.
+    pub retired: Option<Retired>,
 }
 
 impl Beyond {
     /// True if there is nothing beyond the vector.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.entries.is_empty() && self.vacant.is_empty() && self.lost.is_empty()
+        self.entries.is_empty() && self.vacant.is_empty() && self.lost.is_empty() && self.retired.is_none()
     }
 }
 
@@ -77,10 +79,16 @@ impl Engine {
     }
 
     /// What the log of a partition holds after a version vector: about one block of it. An entry
-    /// that arrived before an earlier one of its origin is returned after that one.
-    pub async fn entries_beyond(&self, partition: Partition, after: &VersionVector) -> Beyond {
+    /// that arrived before an earlier one of its origin is returned after that one. The reader is done
+    /// with the origins in `retired`.
+    pub async fn entries_beyond(
+        &self,
+        partition: Partition,
+        after: &VersionVector,
+        retired: &Retired,
+    ) -> Beyond {
         let shared = &self.shared;
-        let Next { runs, mut beyond } = shared.next_runs(partition, after);
+        let Next { runs, mut beyond } = shared.next_runs(partition, after, retired);
         let Some(number) = runs.values().map(|run| run.block).min() else { return beyond };
         let runs: BTreeMap<_, _> = runs.into_iter().filter(|(_, run)| run.block == number).collect();
         let count = shared.config.partition_count;
@@ -106,13 +114,32 @@ impl Shared {
         self.log.tell_followers();
     }
 
-    fn next_runs(&self, partition: Partition, after: &VersionVector) -> Next {
+    fn next_runs(&self, partition: Partition, after: &VersionVector, retired: &Retired) -> Next {
         let mut next = Next::default();
         let Some(cell) = self.cell(partition) else { return next };
         let state = cell.state.lock();
+        let floors = state.vectors.retired();
+        let mut merged = retired.clone();
+        merged.merge(floors);
+        if merged != *retired {
+            // The vector no longer names these origins, but the log may still have entries that the reader has not seen.
+            for origin in
+                state.index.origins().filter(|origin| floors.contains(*origin) && !retired.contains(*origin))
+            {
+                let first = after.get(&origin).saturating_add(1);
+                match state.index.from(&origin, first) {
+                    Some(run) if run.first == first => drop(next.runs.insert(origin, run)),
+                    Some(run) => next.beyond.lost.push((origin, run.first - 1)),
+                    None => {}
+                }
+            }
+            if next.runs.is_empty() && next.beyond.lost.is_empty() {
+                next.beyond.retired = Some(floors.clone());
+            }
+        }
         for (origin, held) in &state.vectors.contiguous().dots {
             let (origin, held, seq) = (*origin, *held, after.get(origin));
-            if held <= seq {
+            if held <= seq || origin == Origin::RETIRED || retired.contains(origin) {
                 continue;
             }
             let Some(first) = state.vectors.next_held(origin, seq + 1).filter(|first| *first <= held) else {

@@ -116,6 +116,11 @@ impl Index {
         self.runs(origin, seq).next()
     }
 
+    /// The origins that have entries in the log.
+    pub(in crate::engine) fn origins(&self) -> impl Iterator<Item = Origin> {
+        self.spans.keys().copied()
+    }
+
     /// The blocks that hold any entry, the newest first.
     pub(in crate::engine) fn newest_blocks(&self) -> impl Iterator<Item = u64> + use<> {
         let entries = self.spans.values().flatten().flat_map(Span::entries);

@@ -4,6 +4,8 @@
 //! number of records, 1 if the digest must be computed again (else 0), number and keys of partial
 //! records, writes that records hold ahead of the log. Numbers are LEB128.
 //!
+//! Version 3 continues with the floors of retired origins and their last sequence numbers.
+//!
 //! For a partition that was released and is not yet cleared from the disk: version 2 (1 byte), and
 //! the number of the first log block whose entries of the partition count.
 
@@ -18,8 +20,9 @@ use crate::engine::codec::{Malformed, Reader, put_number};
 use crate::engine::digest::PartitionDigest;
 use crate::session::Key;
 
-const VERSION: u8 = 1;
+const WITHOUT_RETIRED: u8 = 1;
 const RELEASED: u8 = 2;
+const VERSION: u8 = 3;
 
 /// A partition as the disk describes it.
 #[derive(Debug, PartialEq, Eq)]
@@ -68,6 +71,7 @@ impl Metadata {
             out.extend_from_slice(&key.0);
         }
         ahead_of_log.encode(vectors.contiguous(), now, &mut out);
+        vectors.encode_retired(&mut out);
         out
     }
 
@@ -77,8 +81,9 @@ impl Metadata {
     /// [`Malformed`] if neither can have written these bytes.
     pub(in crate::engine) fn decode(bytes: Vec<u8>) -> Result<StoredPartition, Malformed> {
         let mut reader = Reader::new(Bytes::from(bytes));
-        match reader.byte()? {
-            VERSION => {}
+        let version = reader.byte()?;
+        match version {
+            VERSION | WITHOUT_RETIRED => {}
             RELEASED => {
                 let before_block = reader.number()?;
                 return if reader.is_empty() {
@@ -89,7 +94,7 @@ impl Metadata {
             }
             _ => return Err(Malformed),
         }
-        let vectors = Vectors::decode(&mut reader)?;
+        let mut vectors = Vectors::decode(&mut reader)?;
         let (low, high) = (reader.number()?, reader.number()?);
         let records = reader.number()?;
         let digest = PartitionDigest { digest: u128::from(high) << 64 | u128::from(low), records };
@@ -99,6 +104,9 @@ impl Metadata {
             partial.insert(reader.key()?);
         }
         let ahead_of_log = AheadOfLog::decode(&mut reader)?;
+        if version == VERSION {
+            vectors.decode_retired(&mut reader)?;
+        }
         if !reader.is_empty() {
             return Err(Malformed);
         }

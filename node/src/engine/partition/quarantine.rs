@@ -69,6 +69,7 @@ impl PartitionState {
     ) -> bool {
         let Some(mut lost) = self.lost.get(key).cloned() else { return false };
         self.ahead_of_log.extend(key, &mut lost, self.vectors.contiguous(), || now);
+        self.vectors.normalize(&mut lost, false);
         covers(vector, &lost)
     }
 

@@ -2,7 +2,7 @@
 
 use crate::engine::Engine;
 use crate::engine::digest::PartitionDigest;
-use crate::session::{Partition, VersionVector};
+use crate::session::{Origin, Partition, Retired, VersionVector};
 
 impl Engine {
     /// The version vector that peers are told: for each origin the number up to which the partition
@@ -23,12 +23,14 @@ impl Engine {
     }
 
     /// For each origin the number up to which a partition holds everything, except for entries that
-    /// were refused or skipped.
+    /// were refused or skipped; and the retired origins, which that vector omits.
     #[must_use]
-    pub fn held(&self, partition: Partition) -> VersionVector {
-        self.shared.cell(partition).map_or_else(VersionVector::new, |cell| {
-            let state = cell.state.lock();
-            state.vectors.contiguous().clone()
+    pub fn held(&self, partition: Partition) -> (VersionVector, Retired) {
+        self.shared.cell(partition).map_or_else(Default::default, |cell| {
+            let vectors = &cell.state.lock().vectors;
+            let mut held = vectors.contiguous().clone();
+            held.dots.remove(&Origin::RETIRED);
+            (held, vectors.retired().clone())
         })
     }
 

@@ -141,7 +141,9 @@ impl Shared {
         loaded: Option<&Loaded>,
     ) -> Result<Outcome, EngineError> {
         let dot = entry.dot();
-        if partition.leftovers().is_some() {
+        // An entry of a retired origin is a late duplicate, or comes from a node that started from an old snapshot. In
+        // that case it is not stored here, so it must not be confirmed.
+        if partition.leftovers().is_some() || partition.vectors.retired().contains(dot.origin) {
             return Ok(Outcome::Dropped);
         }
         if partition.vectors.contains(dot) {

@@ -33,8 +33,9 @@ impl Engine {
     #[must_use]
     pub fn holds_any(&self, gap: Gap) -> bool {
         self.shared.cell(gap.partition).is_some_and(|cell| {
-            let next = cell.state.lock().vectors.next_held(gap.origin, gap.first);
-            next.is_some_and(|seq| seq <= gap.last)
+            let vectors = &cell.state.lock().vectors;
+            let next = vectors.next_held(gap.origin, gap.first);
+            next.is_some_and(|seq| seq <= gap.last) || vectors.retired().contains(gap.origin)
         })
     }
 

@@ -9,7 +9,7 @@ const ALL: usize = usize::MAX;
 async fn read_beyond(engine: &Engine, partition: Partition, progress: &mut Progress) -> (Vec<Dot>, usize) {
     let (mut told, mut lost) = (Vec::new(), 0);
     loop {
-        let beyond = engine.entries_beyond(partition, progress.vector()).await;
+        let beyond = engine.entries_beyond(partition, progress.vector(), &Retired::default()).await;
         if beyond.is_empty() {
             return (told, lost);
         }
@@ -59,7 +59,7 @@ async fn a_reader_goes_on_by_vector_over_a_restart() {
             .unwrap();
     }
     let mut progress = Progress::default();
-    let first = engine.entries_beyond(Partition(0), progress.vector()).await.entries;
+    let first = engine.entries_beyond(Partition(0), progress.vector(), &Retired::default()).await.entries;
     assert!(first.len() < 40, "the log has several blocks");
     first.iter().for_each(|entry| assert!(progress.reach(entry.dot())));
     engine.synced().await.unwrap();
@@ -67,7 +67,7 @@ async fn a_reader_goes_on_by_vector_over_a_restart() {
     run(&engine, 1, set("a", "after")).await.unwrap();
     let (told, lost) = read_beyond(&engine, Partition(0), &mut progress).await;
     assert_eq!((first.len() + told.len(), lost), (41, 0));
-    assert_eq!(progress.vector(), &engine.held(Partition(0)));
+    assert_eq!(progress.vector(), &engine.held(Partition(0)).0);
 }
 
 #[tokio::test]
@@ -98,7 +98,7 @@ async fn entries_that_came_early_wait_for_those_before_them() {
         run(&from, 1, set("a", value)).await.unwrap();
     }
     let mut entries = all_entries(&from).await;
-    let mut progress = Progress::after(to.held(Partition(0)));
+    let mut progress = Progress::after(to.held(Partition(0)).0, Retired::default());
     let hole = entries.remove(1);
     to.apply(entries).await.unwrap();
     let (told, _) = read_beyond(&to, Partition(0), &mut progress).await;
@@ -136,7 +136,7 @@ async fn what_came_by_transfer_is_lost_to_the_feed_and_it_goes_on() {
     let (from, to) = (one.open(), two.open());
     run(&from, 1, create()).await.unwrap();
     let full = from.read(key(1)).await.unwrap().unwrap();
-    let mut progress = Progress::after(to.held(Partition(0)));
+    let mut progress = Progress::after(to.held(Partition(0)).0, Retired::default());
     let jumps = to.jumps();
     to.merge_states(Partition(0), vec![(key(1), full.state)], all_of(full.vector)).await.unwrap();
     assert!(to.jumps() > jumps);

@@ -11,6 +11,7 @@ mod idle;
 mod local;
 mod release;
 mod remote;
+mod retire;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -24,7 +25,7 @@ use parking_lot::Mutex;
 use super::*;
 use crate::env::{Clock, Environment, SharedRng, Spawn, TcpNetwork, TokioSpawn};
 use crate::session::{
-    DecodeLimits, Dot, Origin, ReplicaId, Session, SessionView, Value, ValueKind, VersionVector,
+    DecodeLimits, Dot, Origin, ReplicaId, Retired, Session, SessionView, Value, ValueKind, VersionVector,
 };
 use crate::store::{Crash, SealedStore, SimDisk, Store};
 

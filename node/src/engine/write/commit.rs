@@ -57,6 +57,7 @@ impl Shared {
             // A state merged from a peer may have brought the revocation before its log entry
             // arrived.
             vector.merge((*dot).into());
+            partition.vectors.normalize(&mut vector, false);
         }
         if planted!(ReceiptOfOwnVector) {
             vector = partition.vectors.seen();

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{LeaseGrant, LeaseRequest, PartitionDigests, Topology};
+use super::{LeaseGrant, LeaseRequest, PartitionDigests, PartitionFloors, Topology};
 use crate::engine::{ClockVerdict, Gap, LogEntry, LogPage, LogRange};
 use crate::replication::vectors::PartitionVectors;
 use crate::session::{Dot, Origin, Partition, ReplicaId};
@@ -72,12 +72,14 @@ pub enum Event {
     },
     /// The end of what [`Effect::CompareRecords`] began.
     RecordsCompared(Vec<(Partition, Contained)>),
-    /// Whether a peer runs a release without leases. Precedes [`Self::Connected`].
+    /// What a peer's release supports. Precedes [`Self::Connected`].
     Release {
         /// The peer.
         peer: ReplicaId,
         /// It knows no leases.
         is_outdated: bool,
+        /// It retires origins and reconciles records.
+        supports_recovery: bool,
     },
     /// Whether this node can open connections to a peer. A link that the peer has dialed does not prove it.
     Dialable {
@@ -160,6 +162,22 @@ pub enum Message {
     LeaseRequest(LeaseRequest),
     /// The response to it.
     LeaseGrant(LeaseGrant),
+    /// Asks whether origins may be retired.
+    RetireProposal {
+        /// Repeated in the vote.
+        round: u64,
+        /// All retired origins of these partitions, including the proposed ones.
+        floors: PartitionFloors,
+    },
+    /// The response to it.
+    RetireVote {
+        /// From the proposal.
+        round: u64,
+        /// The partitions in which the sender has other entries.
+        rejected: Vec<Partition>,
+    },
+    /// The sender has retired these origins.
+    Retired(PartitionFloors),
 }
 
 /// What is equal where two nodes hold the same.
@@ -259,6 +277,8 @@ pub enum Effect {
     CompareRecords(Vec<Partition>),
     /// Forget partitions, at once: from here on this node holds nothing of them.
     Release(Vec<Partition>),
+    /// Drop origins from the version vectors.
+    Retire(PartitionFloors),
     /// Go on without entries that no node holds any more.
     PassOver(Gap),
     /// Tell the engine until when its state may be served.

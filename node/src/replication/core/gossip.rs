@@ -84,7 +84,7 @@ impl Core {
     ) {
         if reply_wanted {
             let mut vectors = self.shared_vectors(from, context.held);
-            vectors.extend(self.handed_over(&theirs, context.held));
+            vectors.extend(self.handed_over(from, &theirs, context.held));
             context.send(from, Message::Vectors { vectors, reply_wanted: false });
         }
         let Some(peer) = self.peers.get_mut(&from) else { return };
@@ -94,12 +94,21 @@ impl Core {
         if is_first {
             self.await_vectors(from, &theirs, context);
         }
+        self.share_floors(from, &theirs, context);
+        let me = self.topology.me();
         for (partition, vector) in theirs {
             if !self.topology.holds(from, partition) {
                 continue;
             }
-            for (origin, until) in context.held.vector(partition).dots {
+            let ours = context.held.vector(partition);
+            // A peer that has retired more omits origins that it has. This node is about to get its floors.
+            let omits_origins = vector.get(&Origin::RETIRED) > ours.get(&Origin::RETIRED)
+                && self.topology.holds(me.replica, partition);
+            for (origin, until) in ours.dots.into_iter().filter(|(origin, _)| !omits_origins || *origin == me)
+            {
                 let seq = vector.get(&origin);
+                // No log has the retired entries. Feeding them starts a transfer, which the floors usually make needless.
+                let fresh = fresh && origin != Origin::RETIRED;
                 if self.is_due(from, (partition, origin), seq, until, fresh, context.now) {
                     self.feed_range(from, (partition, origin), seq, until, context.now);
                 }

@@ -74,6 +74,7 @@ pub(super) struct Log {
     /// Of this partition nothing beyond entries is taken.
     pub(super) refuses: Option<Partition>,
     pub(super) deferred: BTreeSet<Origin>,
+    retired: PartitionFloors,
 }
 
 impl Log {
@@ -131,6 +132,15 @@ impl Log {
         }
     }
 
+    fn retire(&mut self, partition: Partition, floors: &Retired) {
+        let retired = self.retired.entry(partition).or_default();
+        retired.merge(floors);
+        self.entries.retain(|(of, origin), _| *of != partition || !retired.contains(*origin));
+        let base = &mut self.base.entry(partition).or_default().dots;
+        base.retain(|origin, _| !retired.contains(*origin));
+        base.extend((!retired.is_empty()).then(|| (Origin::RETIRED, retired.entries())));
+    }
+
     pub(super) fn truncate(&mut self) {
         for (key, entries) in &mut self.entries {
             if let Some((last, _)) = entries.pop_last() {
@@ -180,6 +190,10 @@ impl Held for Log {
     fn holds_any(&self, gap: Gap) -> bool {
         let entries = self.entries.get(&(gap.partition, gap.origin));
         entries.is_some_and(|entries| entries.range(gap.first..=gap.last).next().is_some())
+    }
+
+    fn retired(&self, partition: Partition) -> Retired {
+        self.retired.get(&partition).cloned().unwrap_or_default()
     }
 
     fn deferred_origins(&self) -> BTreeSet<Origin> {
@@ -296,8 +310,24 @@ impl Net {
         let link = self.next_link;
         self.next_link += 1;
         self.links.insert((a, b), link);
-        self.event(a, Event::Connected { peer: origin(b), link });
-        self.event(b, Event::Connected { peer: origin(a), link });
+        self.event(a, Event::Connected { peer: self.origin(b), link });
+        self.event(b, Event::Connected { peer: self.origin(a), link });
+    }
+
+    fn origin(&self, at: u16) -> Origin {
+        self.nodes[&at].core.topology.me()
+    }
+
+    /// Starts a node again, without links and with the next incarnation.
+    pub(super) fn restart(&mut self, at: u16) {
+        for (a, b) in self.pairs().into_iter().filter(|(a, b)| [*a, *b].contains(&at)) {
+            self.cut(a, b);
+        }
+        let me = Origin { incarnation: self.origin(at).incarnation + 1, ..origin(at) };
+        let node = self.nodes.get_mut(&at).unwrap();
+        let topology = Topology::for_test(me, nodes(&self.regions), node.core.topology.layout());
+        node.core = Core::new(node.core.config.clone(), topology, CLOCK_BOUNDS, at_wall(self.now));
+        node.written.clear();
     }
 
     pub(super) fn connect_all(&mut self) {
@@ -329,7 +359,7 @@ impl Net {
         let seq = node.written.entry(Partition(partition)).or_default();
         *seq += 1;
         let entry = LogEntry {
-            origin: origin(at),
+            origin: node.core.topology.me(),
             seq: *seq,
             key: key(partition),
             ack: false,
@@ -372,8 +402,13 @@ impl Net {
                 node.later.push_back(Event::LogRead { peer, link, page });
             }
             Effect::Current { .. } => {}
+            Effect::Retire(floors) => {
+                let log = &mut self.nodes.get_mut(&at).unwrap().log;
+                floors.iter().for_each(|(partition, floors)| log.retire(*partition, floors));
+            }
             Effect::Throttle { until } => self.nodes.get_mut(&at).unwrap().throttled_until = until,
             Effect::StartTransfer { from, partition } => {
+                let floors = self.nodes[&from.0].log.retired(partition);
                 let theirs = self.nodes[&from.0].log.vector(partition);
                 let beyond = self.nodes[&from.0].log.beyond.get(&partition).copied().unwrap_or_default();
                 let node = self.nodes.get_mut(&at).unwrap();
@@ -386,6 +421,7 @@ impl Net {
                     let truncated = node.log.truncated.entry((partition, origin)).or_default();
                     *truncated = seq.max(*truncated);
                 }
+                node.log.retire(partition, &floors);
                 node.transferred.push((from.0, partition));
                 node.later.push_back(Event::TransferEnded { partition, brought: Some(Vec::new()) });
             }
@@ -532,5 +568,42 @@ impl Net {
         let peers = self.nodes.values().flat_map(|node| node.core.peers.values());
         let links = peers.filter_map(|peer| peer.link.as_ref());
         links.map(|link| link.buffered_bytes() as u64).max().unwrap_or_default()
+    }
+}
+
+/// Holds the same vector in every partition.
+pub(super) struct Holding(pub(super) VersionVector);
+
+impl Held for Holding {
+    fn vector(&self, _: Partition) -> VersionVector {
+        self.0.clone()
+    }
+
+    fn seen(&self, _: Partition) -> VersionVector {
+        self.0.clone()
+    }
+
+    fn gaps(&self) -> Vec<crate::engine::Gap> {
+        Vec::new()
+    }
+
+    fn holds_any(&self, _: crate::engine::Gap) -> bool {
+        false
+    }
+
+    fn digest(&self, _: Partition) -> u128 {
+        0
+    }
+
+    fn retired(&self, _: Partition) -> crate::session::Retired {
+        Default::default()
+    }
+
+    fn deferred_origins(&self) -> std::collections::BTreeSet<crate::session::Origin> {
+        Default::default()
+    }
+
+    fn is_kept(&self, _: Partition) -> bool {
+        true
     }
 }

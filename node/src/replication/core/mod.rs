@@ -11,6 +11,7 @@
 //!   whoever wrote it ([`gossip`]).
 //! - A node that gains partitions says when it holds what their replicas hold
 //!   ([`sync`]); one that loses some hands over what only it holds ([`handover`]).
+//! - Earlier starts of nodes leave the version vectors once all have their writes (`retire`).
 //! - Peers whose vectors agree compare digests, and repair what differs ([`digests`]).
 //! - Heartbeats carry what a node holds, so that the others know how old what they know
 //!   of it may be ([`staleness`]).
@@ -39,6 +40,7 @@ mod link;
 mod priority;
 mod push;
 mod report;
+mod retire;
 mod staleness;
 mod sync;
 mod topology;
@@ -54,6 +56,7 @@ pub use event::{Applied, Beat, CloseReason, Contained, Effect, Event, Hashes, Me
 pub use handover::Handover;
 pub use lease::{Awaiting, GONE_AFTER, LEASE, LeaseGrant, LeaseRequest, LeaseState};
 pub use report::PeerState;
+pub use retire::PartitionFloors;
 pub use topology::Topology;
 
 use self::clock::ClockWatch;
@@ -64,28 +67,30 @@ use self::gaps::GapWatch;
 use self::lease::Leases;
 use self::link::Link;
 use self::priority::RecentUrgent;
+use self::retire::Retirement;
 use self::staleness::Reported;
 use self::sync::Sync;
 use super::config::ReplicationConfig;
 use super::vectors::PartitionVectors;
 use crate::engine::{ClockVerdict, Gap};
 use crate::env::{Now, StdRng};
-use crate::session::{Origin, Partition, ReplicaId, VersionVector};
+use crate::session::{Origin, Partition, ReplicaId, Retired, VersionVector};
 
 /// What this node's engine holds.
 pub trait Held {
     /// The version vector of a partition.
     fn vector(&self, partition: Partition) -> VersionVector;
 
-    /// How many of the entries that `wanted` names are missing in a partition.
+    /// How many of the entries that `wanted` names are missing in a partition. Those of retired origins never are.
     fn lacking(&self, partition: Partition, wanted: &VersionVector) -> u64 {
         let held = self.vector(partition);
-        wanted
-            .dots
-            .iter()
-            .map(|(origin, seq)| seq.saturating_sub(held.get(origin)))
-            .fold(0, u64::saturating_add)
+        let retired = self.retired(partition);
+        let wanted = wanted.dots.iter().filter(|(origin, _)| !retired.contains(**origin));
+        wanted.map(|(origin, seq)| seq.saturating_sub(held.get(origin))).fold(0, u64::saturating_add)
     }
+
+    /// The origins that the version vector of a partition omits.
+    fn retired(&self, partition: Partition) -> Retired;
 
     /// The origins of entries that wait until their timestamps are due.
     fn deferred_origins(&self) -> BTreeSet<Origin>;
@@ -137,6 +142,7 @@ pub struct Core {
     company_until: Duration,
     leases: Leases,
     currency: Currency,
+    retirement: Retirement,
     recent_urgent: RecentUrgent,
     /// As last reported by [`Effect::Throttle`].
     throttled_until: Duration,
@@ -147,6 +153,8 @@ struct Peer {
     link: Option<Link>,
     /// Which start of the peer was linked last.
     origin: Option<Origin>,
+    /// Its release retires origins and reconciles records.
+    supports_recovery: bool,
     /// When the last link that had exchanged vectors was last heard.
     last_heard: Duration,
     /// Partitions that both hold.
@@ -218,6 +226,7 @@ impl Core {
             company_until,
             leases: Leases::new(began),
             currency,
+            retirement: Retirement::new(began),
             recent_urgent: RecentUrgent::default(),
             throttled_until: Duration::ZERO,
         };
@@ -270,7 +279,10 @@ impl Core {
                 self.transfer_ended(partition, brought, &mut context);
             }
             Event::RecordsCompared(compared) => self.records_compared(compared, &mut context),
-            Event::Release { peer, is_outdated } => self.set_outdated(peer, is_outdated),
+            Event::Release { peer, is_outdated, supports_recovery } => {
+                self.set_outdated(peer, is_outdated);
+                self.peers.entry(peer).and_modify(|peer| peer.supports_recovery = supports_recovery);
+            }
             Event::Dialable { peer, link, is_dialable } => {
                 self.link(peer, link).into_iter().for_each(|link| link.is_dialable = is_dialable);
             }
@@ -303,6 +315,7 @@ impl Core {
         // What a node that is gone has sent last may still arrive.
         self.gaps.clear();
         self.differences.clear();
+        self.retirement.cancel();
         for peer in self.sync_peers(context.now) {
             self.compare_vectors(peer, true, context);
         }
@@ -392,6 +405,9 @@ impl Core {
             Message::Heartbeat(beat) => self.beat(from, beat, context),
             Message::LeaseRequest(request) => self.grant_lease(from, request, context),
             Message::LeaseGrant(grant) => self.take_grant(from, grant, context),
+            Message::RetireProposal { round, floors } => self.vote(from, round, &floors, context),
+            Message::RetireVote { round, rejected } => self.count_vote(from, round, &rejected, context),
+            Message::Retired(floors) => self.follow_retirement(from, floors, context),
             // For whoever waits for acknowledgements; it changes nothing here.
             Message::Applied(_) => {}
         }
@@ -454,6 +470,7 @@ impl Core {
             self.request_sync(context);
             self.check_sync(context);
             self.watch_gaps(context);
+            self.propose_retirement(context);
         }
     }
 
@@ -482,6 +499,7 @@ impl Peer {
         Self {
             link: None,
             origin: None,
+            supports_recovery: true,
             last_heard: now,
             shared: Vec::new(),
             delivered: PartitionVectors::new(),

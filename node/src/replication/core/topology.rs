@@ -1,6 +1,6 @@
 //! Who replicates what, and who relays.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -16,6 +16,7 @@ pub struct Topology {
     region: String,
     /// The regions of all nodes that are not removed, this one included.
     nodes: BTreeMap<ReplicaId, String>,
+    removed: BTreeSet<ReplicaId>,
     layout: Arc<Layout>,
     placement: u64,
 }
@@ -42,7 +43,9 @@ impl Topology {
             .collect();
         let region = nodes.get(&me.replica).cloned().unwrap_or_default();
         let placement = hash_placement(&membership.layout, &region);
-        Self { me, region, nodes, layout: membership.layout.clone(), placement }
+        let removed =
+            membership.nodes.keys().copied().filter(|replica| !nodes.contains_key(replica)).collect();
+        Self { me, region, nodes, removed, layout: membership.layout.clone(), placement }
     }
 
     /// This node and its start.
@@ -130,7 +133,7 @@ impl Topology {
         if planted!(NextLayoutIsForgotten) { !self.serves(me, partition) } else { !self.holds(me, partition) }
     }
 
-    fn partitions(&self) -> impl Iterator<Item = Partition> {
+    pub(super) fn partitions(&self) -> impl Iterator<Item = Partition> {
         (0..self.layout.partitions.len()).filter_map(|number| u16::try_from(number).ok().map(Partition))
     }
 
@@ -144,6 +147,11 @@ impl Topology {
     /// Whether a node is another member of this region.
     pub(in crate::replication) fn is_neighbor(&self, replica: ReplicaId) -> bool {
         replica != self.me.replica && self.region_of(replica) == Some(&self.region)
+    }
+
+    /// Whether a node is known to be removed. An unknown one may have joined recently.
+    pub(super) fn is_removed(&self, replica: ReplicaId) -> bool {
+        self.removed.contains(&replica)
     }
 
     pub(super) fn is_peer(&self, replica: ReplicaId) -> bool {
@@ -190,6 +198,13 @@ pub(super) fn rendezvous(
 impl Topology {
     pub(super) fn for_test(me: Origin, nodes: BTreeMap<ReplicaId, String>, layout: Arc<Layout>) -> Self {
         let region = nodes[&me.replica].clone();
-        Self { placement: hash_placement(&layout, &region), me, region, nodes, layout }
+        Self {
+            placement: hash_placement(&layout, &region),
+            me,
+            region,
+            nodes,
+            removed: BTreeSet::new(),
+            layout,
+        }
     }
 }

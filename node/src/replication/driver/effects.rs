@@ -97,6 +97,9 @@ impl State {
             Effect::Send { to, message } => self.send(to, Outgoing::Message(message)),
             Effect::Clock(verdict) => replica.set_clock(verdict),
             Effect::Current { until } => replica.set_current_until(until),
+            Effect::Retire(floors) => {
+                floors.into_iter().for_each(|(partition, it)| replica.retire(partition, it))
+            }
             Effect::Throttle { until } => replica.throttle(until),
             Effect::PassOver(gap) => replica.pass_over(gap),
             Effect::Release(partitions) => replica.release(partitions),

@@ -96,6 +96,7 @@ pub fn hello(membership: &Membership, me: Origin) -> pb::Frame {
         key_fingerprint: key.map(|key| key.to_bytes()).unwrap_or_default().into(),
         opens_sealed_ids: true,
         supports_generations: true,
+        supports_recovery: true,
     };
     pb::Frame { kind: Some(pb::frame::Kind::Hello(hello)), traces: Vec::new() }
 }
@@ -136,6 +137,7 @@ pub fn check_caller(
 pub(super) struct Features {
     pub(super) opens_sealed_ids: bool,
     pub(super) supports_generations: bool,
+    pub(super) supports_recovery: bool,
 }
 
 impl Features {
@@ -144,6 +146,7 @@ impl Features {
             Some(pb::frame::Kind::Hello(hello)) => Self {
                 opens_sealed_ids: hello.opens_sealed_ids,
                 supports_generations: hello.supports_generations,
+                supports_recovery: hello.supports_recovery,
             },
             _ => Self::default(),
         }

@@ -130,7 +130,11 @@ impl Shared {
             }
             id
         };
-        self.handle(Event::Release { peer: peer.replica, is_outdated });
+        self.handle(Event::Release {
+            peer: peer.replica,
+            is_outdated,
+            supports_recovery: features.supports_recovery,
+        });
         self.handle(Event::Connected { peer, link: id });
         if dialer == peer.replica {
             self.handle(Event::Dialable { peer: peer.replica, link: id, is_dialable: false });

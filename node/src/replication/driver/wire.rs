@@ -7,9 +7,11 @@ use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::frame::Kind;
 
 use crate::engine::{Gap, LogEntry};
-use crate::replication::core::{Applied, Beat, Hashes, LeaseGrant, LeaseRequest, Message, PartitionDigests};
+use crate::replication::core::{
+    Applied, Beat, Hashes, LeaseGrant, LeaseRequest, Message, PartitionDigests, PartitionFloors,
+};
 use crate::replication::vectors;
-use crate::session::{Origin, Partition, ReplicaId};
+use crate::session::{Origin, Partition, ReplicaId, Retired};
 use crate::telemetry::traces;
 
 /// A frame that is not understood.
@@ -90,6 +92,14 @@ pub(super) fn encode(message: Message) -> pb::Frame {
             placement: grant.placement,
             held: vectors::encode(&grant.held).into(),
         }),
+        Message::RetireProposal { round, floors } => {
+            Kind::RetireProposal(pb::RetireProposal { round, floors: encode_floors(&floors) })
+        }
+        Message::RetireVote { round, rejected } => {
+            let rejected = rejected.into_iter().map(|partition| partition.0.into()).collect();
+            Kind::RetireVote(pb::RetireVote { round, rejected })
+        }
+        Message::Retired(floors) => Kind::Retired(pb::Retired { floors: encode_floors(&floors) }),
         Message::Seen(seen) => Kind::Seen(pb::Seen { partitions: vectors::encode(&seen).into() }),
         Message::Heartbeat(Beat { sent_us, echo_us, held_us, wall_ms }) => {
             Kind::Heartbeat(pb::Heartbeat { sent_us, echo_us, held_us, wall_ms })
@@ -142,6 +152,13 @@ pub(super) fn decode(frame: pb::Frame) -> Result<Inbound, FrameError> {
             placement: grant.placement,
             held: vectors::decode(grant.held).map_err(|_| FrameError)?,
         }),
+        Kind::RetireProposal(pb::RetireProposal { round, floors }) => {
+            Message::RetireProposal { round, floors: decode_floors(floors)? }
+        }
+        Kind::RetireVote(pb::RetireVote { round, rejected }) => {
+            Message::RetireVote { round, rejected: all_partitions(rejected)? }
+        }
+        Kind::Retired(pb::Retired { floors }) => Message::Retired(decode_floors(floors)?),
         Kind::Seen(pb::Seen { partitions }) => {
             Message::Seen(vectors::decode(partitions).map_err(|_| FrameError)?)
         }
@@ -150,6 +167,16 @@ pub(super) fn decode(frame: pb::Frame) -> Result<Inbound, FrameError> {
         }
     };
     Ok(Inbound::Message(message))
+}
+
+fn encode_floors(floors: &PartitionFloors) -> Bytes {
+    vectors::encode(&floors.iter().map(|(partition, floors)| (*partition, floors.to_vector())).collect())
+        .into()
+}
+
+fn decode_floors(bytes: Bytes) -> Result<PartitionFloors, FrameError> {
+    let vectors = vectors::decode(bytes).map_err(|_| FrameError)?;
+    Ok(vectors.iter().map(|(partition, vector)| (*partition, Retired::from_vector(vector))).collect())
 }
 
 fn hash_bytes(hash: u128) -> Bytes {
@@ -214,6 +241,7 @@ mod tests {
     fn messages_round_trip() {
         let origin = Origin { replica: ReplicaId(3), incarnation: 4 };
         let vector: VersionVector = crdts::Dot::new(origin, 77).into();
+        let floors: PartitionFloors = [(Partition(5), Retired::from_vector(&vector))].into();
         let vectors: PartitionVectors =
             [(Partition(5), vector), (Partition(6), VersionVector::default())].into();
         let messages = [
@@ -223,6 +251,9 @@ mod tests {
             Message::Digests([(Partition(5), 7), (Partition(6), u128::MAX)].into()),
             Message::Vectors { vectors: vectors.clone(), reply_wanted: true },
             Message::LayoutVersion(9),
+            Message::RetireProposal { round: 3, floors: floors.clone() },
+            Message::RetireVote { round: 3, rejected: vec![Partition(5)] },
+            Message::Retired(floors),
             Message::SyncRequest { layout_version: 9, partitions: vec![Partition(3)] },
             Message::SyncPoint { layout_version: 9, vectors: vectors.clone() },
             Message::Seen(vectors),

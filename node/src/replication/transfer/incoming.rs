@@ -1,4 +1,4 @@
-//! IncomingBatch a partition over from a peer.
+//! Receives a partition's records from a peer.
 
 use bytes::Bytes;
 use sojourn_proto::replication::v1 as pb;
@@ -7,7 +7,7 @@ use crate::engine::Covered;
 use crate::replication::fetch::FetchError;
 use crate::replication::replica::Replica;
 use crate::replication::vectors;
-use crate::session::{Dot, Key, Partition, VersionVector};
+use crate::session::{Dot, Key, Partition, Retired, VersionVector};
 
 /// Entries of one origin that are confirmed after a transfer: nobody waits for more at a time.
 const CONFIRMED_MAX: u64 = 1_024;
@@ -44,6 +44,7 @@ impl<'a> TransferIn<'a> {
         if !chunk.last {
             return Ok(None);
         }
+        self.replica.retire(self.partition, Retired::from_vector(&decode(chunk.floors)?));
         self.replica.persist().await?;
         Ok(Some(self.brought()))
     }

@@ -10,7 +10,7 @@ use tonic::Status;
 
 use crate::replication::replica::{Replica, ReplicaError};
 use crate::replication::vectors;
-use crate::session::{Key, Partition, VersionVector};
+use crate::session::{Key, Partition, Retired, VersionVector};
 
 /// Records read from the engine at once while a partition is transferred.
 const SCAN_ITEMS: usize = 64;
@@ -21,6 +21,7 @@ pub struct TransferOut {
     partition: Partition,
     chunk_bytes_max: usize,
     vector: VersionVector,
+    retired: Retired,
     /// Read, and not yet on their way.
     read: VecDeque<(Key, Bytes)>,
     after: Option<Key>,
@@ -35,9 +36,21 @@ impl TransferOut {
     pub fn new(replica: Arc<dyn Replica>, partition: Partition, chunk_bytes_max: usize) -> Self {
         // Taken before the first record is read: everything it covers is in what follows.
         let vector = replica.vector(partition);
+        // After the vector, so that an origin that is retired in between is in both rather than in neither.
+        let retired = replica.retired(partition);
         let not_whole = replica.partials(partition, usize::MAX).into_iter().collect();
         let read = VecDeque::new();
-        Self { replica, partition, chunk_bytes_max, vector, read, after: None, not_whole, done: false }
+        Self {
+            replica,
+            partition,
+            chunk_bytes_max,
+            vector,
+            retired,
+            read,
+            after: None,
+            not_whole,
+            done: false,
+        }
     }
 
     /// The next chunk: larger than `chunk_bytes_max` by one record at most, and by the
@@ -65,11 +78,12 @@ impl TransferOut {
             bytes += key.0.len() + state.len();
             keys_and_states.extend([Bytes::copy_from_slice(&key.0), state]);
         }
-        let encode = |vector| vectors::encode_one(self.partition, vector).into();
+        let encode = |vector: &VersionVector| vectors::encode_one(self.partition, vector).into();
         let vector = if self.done { encode(&self.vector) } else { Bytes::new() };
         // After the last record was read: what had come by then may be in it.
         let seen = encode(&self.replica.seen_in_records(self.partition));
-        Ok(Some(pb::TransferChunk { keys_and_states, vector, last: self.done, seen }))
+        let floors = if self.done { encode(&self.retired.to_vector()) } else { Bytes::new() };
+        Ok(Some(pb::TransferChunk { keys_and_states, vector, last: self.done, seen, floors }))
     }
 
     async fn read_on(&mut self) -> Result<(), ReplicaError> {

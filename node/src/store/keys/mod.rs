@@ -21,8 +21,9 @@ use super::{Batch, Store, StoreError, Tree};
 ///
 /// 4 was that of stores with a key of their own ([`WrappedKeys`]). 5 has [`Tree::Deltas`], without which an earlier release
 /// would read large sessions as they once were, and applies large batches in smaller pieces. 6 has records with a
-/// generation, which an earlier release cannot decode.
-pub const FORMAT_VERSION: u32 = 6;
+/// generation, which an earlier release cannot decode. 7 has retired origins in the metadata of partitions, and zones in
+/// the membership.
+pub const FORMAT_VERSION: u32 = 7;
 
 /// The version byte of every value so far.
 pub const VALUE_VERSION: u8 = 1;

@@ -1,4 +1,4 @@
-//! IncomingBatch what comes in on a link, one frame after the other.
+//! Takes what comes in on a link, one frame after the other.
 
 use sojourn_node::replication::batch::{BatchLimits, DecodedBatch};
 use sojourn_node::replication::core::Event;

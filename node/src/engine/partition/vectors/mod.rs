@@ -5,12 +5,13 @@
 //! arrive in any order, repeatedly, and with others missing. A gap that nobody can fill, since the
 //! only node that had the entries is lost, is skipped once all peers have confirmed that.
 
+mod retire;
+
 use std::collections::BTreeMap;
 
 use super::ranges::Ranges;
 use crate::engine::codec::{Malformed, Reader, put_number, put_origin, put_vector};
-use crate::session::epoch::covers;
-use crate::session::{Dot, Origin, VersionVector};
+use crate::session::{Dot, Origin, Retired, VersionVector};
 
 /// Ranges beyond a gap that are kept for a partition. Entries that would need more are left to
 /// gossip.
@@ -49,6 +50,10 @@ pub(in crate::engine) struct Vectors {
     /// Counted in `contiguous` or `early`, but refused and so not held. With the time of the
     /// refusal, in milliseconds since the Unix epoch; 0 if that was before the start.
     refused: BTreeMap<Dot, u64>,
+    /// Origins that are in none of the above, because every replica has all their entries.
+    retired: Retired,
+    /// The last sequence numbers of the most recently retired origins; see `retire`.
+    last_seqs: VersionVector,
 }
 
 impl Vectors {
@@ -74,19 +79,22 @@ impl Vectors {
     /// True if everything was received that `wanted` names, with no refused entry among it that
     /// peers may still send again.
     pub(super) fn covers(&self, wanted: &VersionVector, now_ms: u64) -> bool {
-        covers(&self.contiguous, wanted)
+        self.missing(&self.contiguous, wanted).next().is_none()
             && self.recently_refused(now_ms).all(|dot| dot.seq > wanted.get(&dot.origin))
     }
 
     /// How many of the entries that `wanted` names are not in [`Self::advertised`].
     pub(in crate::engine) fn lacking(&self, wanted: &VersionVector, now_ms: impl FnOnce() -> u64) -> u64 {
         let advertised = (!self.refused.is_empty()).then(|| self.advertised(now_ms()));
-        let held = advertised.as_ref().unwrap_or(&self.contiguous);
-        wanted
-            .dots
-            .iter()
-            .map(|(origin, seq)| seq.saturating_sub(held.get(origin)))
-            .fold(0, u64::saturating_add)
+        self.missing(advertised.as_ref().unwrap_or(&self.contiguous), wanted).fold(0, u64::saturating_add)
+    }
+
+    /// For each origin of which `held` lacks something, how many entries.
+    fn missing(&self, held: &VersionVector, wanted: &VersionVector) -> impl Iterator<Item = u64> {
+        let behind = wanted.dots.iter().filter(|(origin, seq)| held.get(origin) < **seq);
+        behind
+            .filter(|(origin, _)| !self.retired.contains(**origin))
+            .map(|(origin, seq)| seq - held.get(origin))
     }
 
     /// Entries in the contiguous part that were refused a short while ago.
@@ -110,7 +118,9 @@ impl Vectors {
     }
 
     fn is_counted(&self, dot: Dot) -> bool {
-        dot.seq <= self.contiguous.get(&dot.origin) || self.early.contains(dot)
+        dot.seq <= self.contiguous.get(&dot.origin)
+            || self.early.contains(dot)
+            || self.retired.contains(dot.origin)
     }
 
     /// True if dots are counted that are not held, as far as that is remembered.
@@ -200,6 +210,10 @@ impl Vectors {
     pub(in crate::engine) fn join(&mut self, other: &VersionVector) {
         self.refused.retain(|dot, _| dot.seq > other.get(&dot.origin));
         for (origin, seq) in &other.dots {
+            // The count of retired entries follows from the floors, which `retire` takes separately.
+            if *origin == Origin::RETIRED || self.retired.contains(*origin) {
+                continue;
+            }
             self.skipped.remove_up_to(*origin, *seq);
             if *seq > self.contiguous.get(origin) {
                 self.contiguous.dots.insert(*origin, *seq);

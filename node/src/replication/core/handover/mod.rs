@@ -55,10 +55,24 @@ impl Core {
     }
 
     /// What this node holds of partitions that its peer no longer does and has told about.
-    pub(super) fn handed_over(&self, theirs: &PartitionVectors, held: &dyn Held) -> PartitionVectors {
+    pub(super) fn handed_over(
+        &self,
+        from: ReplicaId,
+        theirs: &PartitionVectors,
+        held: &dyn Held,
+    ) -> PartitionVectors {
         let me = self.topology.me().replica;
-        let mine = theirs.keys().filter(|partition| self.topology.holds(me, **partition));
-        mine.map(|partition| (*partition, held.vector(*partition))).collect()
+        let mine = theirs.iter().filter(|(partition, _)| self.topology.holds(me, **partition));
+        let vector = |(partition, theirs): (&Partition, &crate::session::VersionVector)| {
+            let mut vector = held.vector(*partition);
+            // A former replica does not learn of retirements, so the reply repeats its origins that are retired here.
+            if !self.topology.holds(from, *partition) {
+                let retired = held.retired(*partition);
+                vector.dots.extend(theirs.dots.iter().filter(|(origin, _)| retired.contains(**origin)));
+            }
+            (*partition, vector)
+        };
+        mine.map(vector).collect()
     }
 
     /// How far this node has handed over what is no longer its own.

@@ -350,10 +350,14 @@ impl Core {
         let mut held = PartitionVectors::new();
         for partition in shared {
             let listed = neighbor.listed.entry(*partition).or_default();
-            let mut news = context.held.vector(*partition);
-            news.dots.retain(|origin, seq| is_local(origin) && *seq > listed.get(origin));
+            let mut local = context.held.vector(*partition);
+            local.dots.retain(|origin, _| is_local(origin));
+            let is_new = |(origin, seq): &(&Origin, &u64)| **seq > listed.get(origin);
+            let news = VersionVector {
+                dots: local.dots.iter().filter(is_new).map(|(it, seq)| (*it, *seq)).collect(),
+            };
             if !news.dots.is_empty() {
-                listed.merge(news.clone());
+                *listed = local;
                 held.insert(*partition, news);
             }
         }

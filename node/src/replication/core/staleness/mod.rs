@@ -19,7 +19,6 @@ use crdts::CvRDT;
 
 use super::{Context, Core, Held, Message};
 use crate::replication::vectors::PartitionVectors;
-use crate::session::epoch::covers;
 use crate::session::{Partition, ReplicaId, VersionVector};
 
 /// What was told and is not held yet is kept for so many moments a peer and partition;
@@ -57,7 +56,7 @@ impl Reported {
         self.undated.clear();
         let until = self.until;
         for (partition, told) in &mut self.partitions {
-            told.as_of = told.as_of(until, &held.vector(*partition));
+            told.as_of = told.as_of(until, *partition, held);
             told.awaited.clear();
             told.on_this_link = false;
         }
@@ -79,20 +78,21 @@ impl Reported {
         self.until = self.until.max(Some(moment));
         for (partition, told) in &mut self.partitions {
             if !told.awaited.is_empty() {
-                told.look(&held.vector(*partition));
+                told.look(*partition, held);
             }
         }
     }
 
     /// As of when everything that the peer held of a partition is held here.
     fn as_of(&self, partition: Partition, held: &dyn Held) -> Option<Duration> {
-        self.partitions.get(&partition)?.as_of(self.until, &held.vector(partition))
+        self.partitions.get(&partition)?.as_of(self.until, partition, held)
     }
 }
 
 impl ReportedPartition {
-    fn as_of(&self, until: Option<Duration>, held: &VersionVector) -> Option<Duration> {
-        let reached = self.awaited.iter().take_while(|awaited| covers(held, &awaited.vector)).count();
+    fn as_of(&self, until: Option<Duration>, partition: Partition, held: &dyn Held) -> Option<Duration> {
+        let reached =
+            self.awaited.iter().take_while(|awaited| held.lacking(partition, &awaited.vector) == 0).count();
         if self.on_this_link && (reached == self.awaited.len() || planted!(FreshBeforeItCame)) {
             return until;
         }
@@ -115,8 +115,9 @@ impl ReportedPartition {
         }
     }
 
-    fn look(&mut self, held: &VersionVector) {
-        while let Some(next) = self.awaited.front().filter(|next| covers(held, &next.vector)) {
+    fn look(&mut self, partition: Partition, held: &dyn Held) {
+        while let Some(next) = self.awaited.front().filter(|next| held.lacking(partition, &next.vector) == 0)
+        {
             self.as_of = Some(next.as_of);
             self.awaited.pop_front();
         }

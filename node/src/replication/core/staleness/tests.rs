@@ -7,39 +7,6 @@ use crate::replication::config::ReplicationConfig;
 
 const P: Partition = Partition(0);
 
-/// Holds all of one origin's entries of every partition, up to a number.
-struct Upto(u64);
-
-impl Held for Upto {
-    fn vector(&self, _: Partition) -> VersionVector {
-        vector(self.0)
-    }
-
-    fn seen(&self, _: Partition) -> VersionVector {
-        vector(self.0)
-    }
-
-    fn gaps(&self) -> Vec<crate::engine::Gap> {
-        Vec::new()
-    }
-
-    fn holds_any(&self, _: crate::engine::Gap) -> bool {
-        false
-    }
-
-    fn digest(&self, _: Partition) -> u128 {
-        0
-    }
-
-    fn deferred_origins(&self) -> std::collections::BTreeSet<crate::session::Origin> {
-        Default::default()
-    }
-
-    fn is_kept(&self, _: Partition) -> bool {
-        true
-    }
-}
-
 fn vector(seq: u64) -> VersionVector {
     crdts::Dot::new(origin(2), seq).into()
 }
@@ -51,11 +18,11 @@ fn ms(ms: u64) -> Duration {
 impl Reported {
     fn tell(&mut self, seq: u64, at_ms: u64, held: u64) {
         self.hear(PartitionVectors::from([(P, vector(seq))]));
-        self.date(ms(at_ms), &Upto(held));
+        self.date(ms(at_ms), &Holding(vector(held)));
     }
 
     fn fresh(&self, held: u64) -> Option<u64> {
-        self.as_of(P, &Upto(held)).map(|as_of| u64::try_from(as_of.as_millis()).unwrap())
+        self.as_of(P, &Holding(vector(held))).map(|as_of| u64::try_from(as_of.as_millis()).unwrap())
     }
 }
 
@@ -65,12 +32,12 @@ fn what_is_told_counts_from_when_it_is_held() {
     assert_eq!(reported.fresh(9), None, "never heard");
     reported.hear(PartitionVectors::from([(P, vector(3))]));
     assert_eq!(reported.fresh(9), None, "no heartbeat has said as of when");
-    reported.date(ms(100), &Upto(2));
+    reported.date(ms(100), &Holding(vector(2)));
     assert_eq!((reported.fresh(2), reported.fresh(3)), (None, Some(100)));
     reported.tell(5, 200, 3);
-    reported.date(ms(300), &Upto(3));
+    reported.date(ms(300), &Holding(vector(3)));
     assert_eq!((reported.fresh(3), reported.fresh(4), reported.fresh(5)), (Some(100), Some(100), Some(300)));
-    reported.date(ms(400), &Upto(5));
+    reported.date(ms(400), &Holding(vector(5)));
     assert_eq!(reported.fresh(5), Some(400));
     assert_eq!(reported.partitions[&P].awaited.len(), 0);
 }
@@ -78,10 +45,10 @@ fn what_is_told_counts_from_when_it_is_held() {
 #[test]
 fn a_partition_that_was_not_told_is_not_fresh() {
     let mut reported = Reported::default();
-    reported.date(ms(100), &Upto(0));
+    reported.date(ms(100), &Holding(vector(0)));
     assert_eq!(reported.fresh(0), None);
     reported.hear(PartitionVectors::from([(P, VersionVector::new())]));
-    reported.date(ms(200), &Upto(0));
+    reported.date(ms(200), &Holding(vector(0)));
     assert_eq!(reported.fresh(0), Some(200), "it holds nothing, and has said so");
 }
 
@@ -89,11 +56,11 @@ fn a_partition_that_was_not_told_is_not_fresh() {
 fn a_new_link_begins_anew_but_what_was_fresh_stays_so() {
     let mut reported = Reported::default();
     reported.tell(3, 100, 3);
-    reported.date(ms(200), &Upto(3));
+    reported.date(ms(200), &Holding(vector(3)));
     reported.tell(9, 300, 3);
-    reported.begin_link(&Upto(3));
+    reported.begin_link(&Holding(vector(3)));
     assert_eq!((reported.fresh(3), reported.fresh(9)), (Some(200), Some(200)));
-    reported.date(ms(400), &Upto(9));
+    reported.date(ms(400), &Holding(vector(9)));
     assert_eq!(reported.fresh(9), Some(200), "it has not told this partition on the new link");
     reported.tell(4, 500, 9);
     assert_eq!(reported.fresh(9), Some(500));

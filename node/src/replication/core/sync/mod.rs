@@ -14,7 +14,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Context, Core, Effect, Message};
+use super::{Context, Core, Effect, Held, Message};
 use crate::placement::majority;
 use crate::replication::vectors::PartitionVectors;
 use crate::session::{Partition, ReplicaId, VersionVector};
@@ -50,8 +50,8 @@ struct Syncing {
 struct Point {
     vector: VersionVector,
     reached: bool,
-    /// How much of it is held here, in entries, and since when.
-    progress: u64,
+    /// How many of its entries are missing here, and since when.
+    lacking: u64,
     since: Duration,
     /// A transfer from the replica that began after the point was given is under way.
     transfer: bool,
@@ -91,12 +91,12 @@ impl Syncing {
 }
 
 impl Point {
-    fn advance(&mut self, held: &VersionVector, now: Duration) {
-        let reached = |(origin, seq): (&_, &u64)| held.get(origin).min(*seq);
-        let progress = self.vector.dots.iter().map(reached).sum();
-        self.reached |= progress == self.vector.dots.values().sum::<u64>();
-        if progress > self.progress {
-            (self.progress, self.since) = (progress, now);
+    fn advance(&mut self, partition: Partition, held: &dyn Held, now: Duration) {
+        let lacking = held.lacking(partition, &self.vector);
+        self.reached |= lacking == 0;
+        if lacking < self.lacking {
+            self.lacking = lacking;
+            self.since = now;
         }
     }
 }
@@ -170,7 +170,7 @@ impl Core {
         for (partition, vector) in vectors {
             let Some(syncing) = sync.partitions.get_mut(&partition) else { continue };
             let since = context.now;
-            let point = Point { vector, reached: false, progress: 0, since, transfer: false };
+            let point = Point { vector, reached: false, lacking: u64::MAX, since, transfer: false };
             syncing.points.entry(from).or_insert(point);
         }
         self.check_sync(context);
@@ -181,8 +181,10 @@ impl Core {
         let stall = Duration::from_millis(self.config.gossip_stall_ms);
         let Some(mut sync) = self.sync.take() else { return };
         for (partition, syncing) in sync.partitions.iter_mut().filter(|(_, syncing)| !syncing.done) {
-            let vector = context.held.vector(*partition);
-            syncing.points.values_mut().for_each(|point| point.advance(&vector, context.now));
+            syncing
+                .points
+                .values_mut()
+                .for_each(|point| point.advance(*partition, context.held, context.now));
             let (me, patience) = (self.topology.me().replica, stall * OTHERS_STALLS);
             syncing.done = syncing.is_done(me, |peer| self.is_connected(peer), patience, context.now);
             if !syncing.done {

@@ -242,12 +242,12 @@ fn a_point_is_reached_by_all_of_it() {
     };
     let point = vector([5, 3]);
     let mut point =
-        Point { vector: point, reached: false, progress: 0, since: Duration::ZERO, transfer: false };
-    point.advance(&vector([9, 2]), Duration::from_secs(1));
+        Point { vector: point, reached: false, lacking: u64::MAX, since: Duration::ZERO, transfer: false };
+    point.advance(Partition(0), &Holding(vector([9, 2])), Duration::from_secs(1));
     assert!(!point.reached && point.since == Duration::from_secs(1));
-    point.advance(&vector([99, 2]), Duration::from_secs(2));
+    point.advance(Partition(0), &Holding(vector([99, 2])), Duration::from_secs(2));
     assert!(point.since == Duration::from_secs(1), "more of something else is no progress");
-    point.advance(&vector([5, 3]), Duration::from_secs(3));
+    point.advance(Partition(0), &Holding(vector([5, 3])), Duration::from_secs(3));
     assert!(point.reached);
 }
 
@@ -258,7 +258,7 @@ fn a_majority_of_one_group_is_enough() {
         let point = |reached| Point {
             vector: VersionVector::default(),
             reached,
-            progress: 0,
+            lacking: u64::MAX,
             since: Duration::ZERO,
             transfer: false,
         };

@@ -168,6 +168,10 @@ impl Held for Memory {
         0
     }
 
+    fn retired(&self, _: Partition) -> crate::session::Retired {
+        Default::default()
+    }
+
     fn deferred_origins(&self) -> std::collections::BTreeSet<crate::session::Origin> {
         Default::default()
     }
@@ -271,6 +275,8 @@ impl Replica for Memory {
     }
 
     fn set_current_until(&self, _: std::time::Duration) {}
+
+    fn retire(&self, _: Partition, _: crate::session::Retired) {}
 
     fn throttle(&self, _: std::time::Duration) {}
 

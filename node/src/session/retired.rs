@@ -1,0 +1,134 @@
+//! Retired origins: earlier starts of nodes whose writes every replica of a partition has.
+//!
+//! Version vectors omit them. In their place a vector has one entry, [`Origin::RETIRED`], that counts all their writes.
+//! So a replica that lacks them, such as one restored from an old snapshot, still covers no vector that includes them.
+
+use std::collections::BTreeMap;
+
+use super::{Origin, ReplicaId, VersionVector};
+
+impl Origin {
+    /// Stands for all retired origins in a version vector. No node has the replica ID 0.
+    pub const RETIRED: Self = Self { replica: ReplicaId(0), incarnation: 0 };
+}
+
+/// The retired starts of one node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Floor {
+    /// This incarnation and all lower ones are retired.
+    pub incarnation: u32,
+    /// How many log entries they wrote in the partition.
+    pub entries: u64,
+}
+
+/// The retired origins of one partition.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Retired(BTreeMap<ReplicaId, Floor>);
+
+impl Retired {
+    /// Whether nothing is retired.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether an origin is retired.
+    #[must_use]
+    pub fn contains(&self, origin: Origin) -> bool {
+        self.0.get(&origin.replica).is_some_and(|floor| origin.incarnation <= floor.incarnation)
+    }
+
+    /// The floor of a node; zero if none of its starts is retired.
+    #[must_use]
+    pub fn floor(&self, replica: ReplicaId) -> Floor {
+        self.0.get(&replica).copied().unwrap_or_default()
+    }
+
+    /// The value of [`Origin::RETIRED`].
+    #[must_use]
+    pub fn entries(&self) -> u64 {
+        self.0.values().fold(0, |sum, floor| sum.saturating_add(floor.entries))
+    }
+
+    /// Keeps the higher floor of each node.
+    pub fn merge(&mut self, other: &Self) {
+        for (replica, floor) in &other.0 {
+            let held = self.0.entry(*replica).or_default();
+            *held = (*held).max(*floor);
+        }
+    }
+
+    /// Forgets the floor of a node.
+    pub fn remove(&mut self, replica: ReplicaId) {
+        self.0.remove(&replica);
+    }
+
+    /// These floors after also retiring the origins of `vector` that `is_over` selects. It must select the lowest
+    /// incarnations of a node.
+    #[must_use]
+    pub fn extended(&self, vector: &VersionVector, is_over: impl Fn(Origin) -> bool) -> Self {
+        let mut extended = self.clone();
+        for (origin, seq) in &vector.dots {
+            if *origin != Origin::RETIRED && !self.contains(*origin) && is_over(*origin) {
+                let floor = extended.0.entry(origin.replica).or_default();
+                *floor =
+                    Floor { incarnation: origin.incarnation, entries: floor.entries.saturating_add(*seq) };
+            }
+        }
+        extended
+    }
+
+    /// Whether a holder of these floors and of `vector` has exactly the entries that `proposed` retires.
+    #[must_use]
+    pub fn agrees(&self, vector: &VersionVector, proposed: &Self) -> bool {
+        let own = self.extended(vector, |origin| proposed.contains(origin));
+        proposed.0.iter().all(|(replica, floor)| {
+            self.floor(*replica).incarnation > floor.incarnation || own.floor(*replica) == *floor
+        })
+    }
+
+    /// The floors in the shape of a vector, so that the encodings of vectors serve them too.
+    #[must_use]
+    pub fn to_vector(&self) -> VersionVector {
+        let dot = |(replica, floor): (&ReplicaId, &Floor)| {
+            (Origin { replica: *replica, incarnation: floor.incarnation }, floor.entries)
+        };
+        VersionVector { dots: self.0.iter().map(dot).collect() }
+    }
+
+    /// The inverse of [`Self::to_vector`].
+    #[must_use]
+    pub fn from_vector(vector: &VersionVector) -> Self {
+        let dots = vector.dots.iter().filter(|(origin, _)| origin.replica != Origin::RETIRED.replica);
+        let floor = |(origin, entries): (&Origin, &u64)| {
+            (origin.replica, Floor { incarnation: origin.incarnation, entries: *entries })
+        };
+        Self(dots.map(floor).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn vector(dots: &[(u16, u32, u64)]) -> VersionVector {
+        let dot = |&(replica, incarnation, seq)| (Origin { replica: ReplicaId(replica), incarnation }, seq);
+        VersionVector { dots: dots.iter().map(dot).collect() }
+    }
+
+    #[test]
+    fn only_a_replica_with_exactly_the_retired_entries_agrees() {
+        let none = Retired::default();
+        let held = vector(&[(1, 5, 3), (1, 9, 4), (1, 20, 1), (2, 7, 8)]);
+        let proposed = none.extended(&held, |origin| origin.replica.0 == 1 && origin.incarnation < 20);
+        assert_eq!(proposed.to_vector(), vector(&[(1, 9, 7)]));
+        assert!(none.agrees(&vector(&[(1, 5, 3), (1, 9, 4)]), &proposed));
+        assert!(!none.agrees(&vector(&[(1, 5, 3), (1, 9, 3)]), &proposed), "one entry less");
+        assert!(!none.agrees(&vector(&[(1, 5, 3), (1, 7, 1), (1, 9, 4)]), &proposed), "one start more");
+
+        let later = proposed.extended(&vector(&[(0, 0, 7), (1, 20, 1)]), |_| true);
+        assert_eq!((later.to_vector(), later.entries()), (vector(&[(1, 20, 8)]), 8));
+        assert!(none.agrees(&held, &later), "a missed round");
+        assert!(later.agrees(&vector(&[]), &proposed), "an outdated round");
+    }
+}
