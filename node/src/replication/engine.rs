@@ -211,6 +211,17 @@ impl Replica for Engine {
         Ok(Self::scan(self, partition, after, items_max).await?)
     }
 
+    fn records(&self, partition: Partition) -> u64 {
+        Self::records(self, partition)
+    }
+
+    async fn record(&self, key: Key) -> Result<Option<Bytes>, ReplicaError> {
+        match Self::read(self, key).await {
+            Err(EngineError::Refused(StepError::Partial)) => Ok(None),
+            read => Ok(read?.map(|record| record.state)),
+        }
+    }
+
     async fn read(&self, key: Key) -> Result<FullState, ReplicaError> {
         let partition = self.partition(&key);
         let vector = Self::vector(self, partition);

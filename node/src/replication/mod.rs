@@ -58,4 +58,4 @@ pub use release::compare_records;
 pub use replica::{
     AppliedBatch, Commits, FullState, KeysToAsk, NewEntries, Replica, ReplicaError, SyncReports,
 };
-pub use transfer::{TransferIn, TransferOut};
+pub use transfer::{TransferError, TransferIn, TransferOut};

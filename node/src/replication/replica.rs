@@ -143,6 +143,12 @@ pub trait Replica: Held + Send + Sync + 'static {
         items_max: usize,
     ) -> Result<Vec<(Key, Bytes)>, ReplicaError>;
 
+    /// How many records a partition has.
+    fn records(&self, partition: Partition) -> u64;
+
+    /// One record as [`Self::scan`] would return it.
+    async fn record(&self, key: Key) -> Result<Option<Bytes>, ReplicaError>;
+
     /// The full state of one record.
     async fn read(&self, key: Key) -> Result<FullState, ReplicaError>;
 

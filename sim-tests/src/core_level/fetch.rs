@@ -5,6 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use sojourn_node::env::Rng;
 use sojourn_node::membership::Change;
 use sojourn_node::replication::core::Event;
 use sojourn_node::replication::{
@@ -100,12 +101,14 @@ async fn transfer(
     from: ReplicaId,
     partition: Partition,
 ) -> Option<Vec<(Partition, Dot)>> {
-    let incoming = TransferIn::new(&*shared.engine, partition);
+    let mut incoming = TransferIn::new(&*shared.engine, partition);
+    let mut request = incoming.sketch(shared.env.rng.with(|rng| rng.random())).await.ok()?;
     let stall = Duration::from_millis(shared.config.transfer_stall_ms);
     let mut outgoing = None;
     loop {
         let chunk_bytes_max = shared.config.transfer_chunk_bytes_max;
         let begun = outgoing.take();
+        let symbols = request.take();
         let serve = move |callee: Arc<Shared>| async move {
             let replica: Arc<dyn Replica> = callee.engine.clone();
             let (life, mut transfer) = match begun {
@@ -116,12 +119,16 @@ async fn transfer(
             if life != callee.life {
                 return None;
             }
+            if let Some(symbols) = symbols {
+                transfer.take(&symbols).ok()?;
+            }
             let chunk = transfer.next().await.ok()??;
             Some((chunk, (life, transfer)))
         };
         let answered = tokio::time::timeout(stall, call(me, shared, from, serve)).await;
         let Ok(Some((chunk, rest))) = answered else { return None };
         outgoing = Some(rest);
+        request = incoming.respond_to(&chunk);
         if let Some(brought) = incoming.take(chunk).await.ok()? {
             return Some(brought);
         }

@@ -9,6 +9,7 @@ mod disk;
 mod follow;
 mod idle;
 mod local;
+mod reconcile;
 mod release;
 mod remote;
 mod retire;

@@ -1,9 +1,6 @@
 //! Receiving full states when the sender's log no longer reaches back.
 //!
-//! This is the last of the ways: it costs as much as the partition is big. A
-//! repair that costs as much as the difference belongs here, before
-//! [`Effect::StartTransfer`]: both sides know by then that the log cannot help, or
-//! that their digests differ.
+//! This is the last resort: both sides scan the partition to find the records that differ.
 
 use super::{Context, Core, Effect};
 use crate::session::{Dot, Partition, ReplicaId};

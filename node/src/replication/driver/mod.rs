@@ -75,7 +75,7 @@ pub(in crate::replication) struct Shared {
     reports: Arc<dyn SyncReports>,
     /// A report to the membership is under way.
     reporting: AtomicBool,
-    sent: Arc<SentBytes>,
+    pub(in crate::replication) sent: Arc<SentBytes>,
     registering: Mutex<()>,
     company: watch::Sender<Company>,
     pub(in crate::replication) state: Mutex<State>,
@@ -294,6 +294,11 @@ impl Shared {
 
     pub(in crate::replication) fn is_linked(&self, peer: ReplicaId) -> bool {
         self.state.lock().links.contains_key(&peer)
+    }
+
+    /// Whether a linked peer serves `Reconcile`.
+    pub(in crate::replication) fn supports_recovery(&self, peer: ReplicaId) -> bool {
+        self.state.lock().links.get(&peer).is_some_and(|link| link.features.supports_recovery)
     }
 
     /// As the peer has said when its link was opened.

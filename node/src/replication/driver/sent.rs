@@ -32,7 +32,7 @@ impl SentBytes {
         self.gossip.load(Ordering::Relaxed)
     }
 
-    /// Whole records, for peers that lack them.
+    /// Whole records for peers that lack them, and the sketches that find out which.
     #[must_use]
     pub fn repair(&self) -> u64 {
         self.repair.load(Ordering::Relaxed)
@@ -54,7 +54,7 @@ impl SentBytes {
         }
     }
 
-    pub(super) fn add_repair(&self, message: &impl Message) {
+    pub(in crate::replication) fn add_repair(&self, message: &impl Message) {
         self.repair.fetch_add(message.encoded_len() as u64 + FRAMING_BYTES, Ordering::Relaxed);
     }
 }

@@ -16,7 +16,7 @@ use super::{Replication, Shared};
 use crate::membership::NodeState;
 use crate::replication::fetch::{self, Wanted};
 use crate::replication::forward::ForwardHandler;
-use crate::replication::transfer::{TransferOut, transfer_out};
+use crate::replication::transfer::TransferOut;
 use crate::security::PeerIdentity;
 use crate::session::{Key, Origin, Partition, ReplicaId};
 
@@ -48,6 +48,22 @@ fn identity<T>(request: &Request<T>) -> Result<PeerIdentity, Status> {
 impl Service {
     fn check(&self, caller: Option<&pb::Caller>, identity: &PeerIdentity) -> Result<Origin, Refusal> {
         check_caller(&self.shared.membership(), self.shared.me.replica, caller, identity)
+    }
+
+    fn begin_transfer(
+        &self,
+        caller: Option<&pb::Caller>,
+        identity: &PeerIdentity,
+        partition: u32,
+    ) -> Result<TransferOut, Status> {
+        let peer = self.check(caller, identity)?;
+        let count = self.shared.membership().layout.partitions.len();
+        let number = u16::try_from(partition).ok().filter(|number| usize::from(*number) < count);
+        let partition = number.map(Partition).ok_or_else(|| {
+            Status::invalid_argument(format!("partition {partition}; allowed is 0 to {}", count.saturating_sub(1)))
+        })?;
+        tracing::info!(peer = %peer.replica, partition = partition.0, "transferring a partition");
+        Ok(TransferOut::new(self.shared.replica.clone(), partition, self.shared.config.transfer_chunk_bytes_max))
     }
 
     /// For streams that do not name their caller: the certificate must be a member's.
@@ -125,23 +141,22 @@ impl ReplicationService for Service {
     ) -> Result<Response<Self::TransferStream>, Status> {
         let identity = identity(&request)?;
         let pb::TransferRequest { caller, partition } = request.into_inner();
-        let peer = self.check(caller.as_ref(), &identity)?;
-        let count = self.shared.membership().layout.partitions.len();
-        let number = u16::try_from(partition).ok().filter(|number| usize::from(*number) < count);
-        let partition = number.map(Partition).ok_or_else(|| {
-            Status::invalid_argument(format!(
-                "partition {partition}; allowed is 0 to {}",
-                count.saturating_sub(1)
-            ))
-        })?;
-        tracing::info!(peer = %peer.replica, partition = partition.0, "transferring a partition");
-        let chunk_bytes_max = self.shared.config.transfer_chunk_bytes_max;
-        let outgoing = TransferOut::new(self.shared.replica.clone(), partition, chunk_bytes_max);
-        let sent = self.shared.sent.clone();
-        let chunks = transfer_out(outgoing);
-        let count =
-            move |chunk: &Result<pb::TransferChunk, Status>| chunk.iter().for_each(|it| sent.add_repair(it));
-        Ok(Response::new(Box::pin(chunks.inspect(count))))
+        let outgoing = self.begin_transfer(caller.as_ref(), &identity, partition)?;
+        Ok(Response::new(Box::pin(self.shared.transfer_out(outgoing, None))))
+    }
+
+    type ReconcileStream = Answers<pb::TransferChunk>;
+
+    async fn reconcile(
+        &self,
+        request: Request<Streaming<pb::ReconcileRequest>>,
+    ) -> Result<Response<Self::ReconcileStream>, Status> {
+        let identity = identity(&request)?;
+        let mut requests = request.into_inner();
+        let first = self.shared.in_time(requests.message()).await?.unwrap_or_default();
+        let mut outgoing = self.begin_transfer(first.caller.as_ref(), &identity, first.partition)?;
+        outgoing.take(&first).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        Ok(Response::new(Box::pin(self.shared.transfer_out(outgoing, Some(requests)))))
     }
 
     type ForwardStream = Answers<PipelineResponse>;

@@ -1,8 +1,12 @@
 //! Receives a partition's records from a peer.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use sojourn_proto::replication::v1 as pb;
 
+use super::SKETCH_SCAN_ITEMS;
+use super::sketch::{SYMBOL_BYTES, SYMBOLS_MIN, Sketch};
 use crate::engine::Covered;
 use crate::replication::fetch::FetchError;
 use crate::replication::replica::Replica;
@@ -17,13 +21,54 @@ pub struct TransferIn<'a> {
     replica: &'a dyn Replica,
     partition: Partition,
     before: VersionVector,
+    /// Of this replica's records, and how many of its symbols were sent.
+    sketch: Option<(Sketch, usize)>,
 }
 
 impl<'a> TransferIn<'a> {
     /// Begins to receive a partition.
     #[must_use]
     pub fn new(replica: &'a dyn Replica, partition: Partition) -> Self {
-        Self { replica, partition, before: replica.vector(partition) }
+        Self { replica, partition, before: replica.vector(partition), sketch: None }
+    }
+
+    /// Summarizes this replica's records, so that the sender can omit the equal ones. Returns the first request; none if
+    /// there are no records.
+    ///
+    /// # Errors
+    /// The engine cannot read its records.
+    pub async fn sketch(&mut self, seed: u64) -> Result<Option<pb::ReconcileRequest>, FetchError> {
+        let records = self.replica.records(self.partition);
+        if records == 0 {
+            return Ok(None);
+        }
+        // A record that the disk has lost counts as restored only once a peer has sent it, even if the bytes are equal.
+        let partials: BTreeSet<Key> = self.replica.partials(self.partition, usize::MAX).into_iter().collect();
+        let mut sketch = Sketch::new(seed, records);
+        let mut after = None;
+        loop {
+            let page = self.replica.scan(self.partition, after, SKETCH_SCAN_ITEMS).await?;
+            page.iter().filter(|(key, _)| !partials.contains(key)).for_each(|(key, record)| sketch.add(*key, record));
+            after = page.last().filter(|_| page.len() == SKETCH_SCAN_ITEMS).map(|(key, _)| *key);
+            if after.is_none() {
+                break;
+            }
+        }
+        self.sketch = Some((sketch, 0));
+        let partition = self.partition.0.into();
+        Ok(self.symbols(SYMBOLS_MIN).map(|request| pb::ReconcileRequest { partition, seed, records, ..request }))
+    }
+
+    /// The request that a chunk asks for, if any.
+    pub fn respond_to(&mut self, chunk: &pb::TransferChunk) -> Option<pb::ReconcileRequest> {
+        self.symbols(usize::try_from(chunk.symbols_wanted).ok().filter(|wanted| *wanted > 0)?)
+    }
+
+    fn symbols(&mut self, count: usize) -> Option<pb::ReconcileRequest> {
+        let (sketch, sent) = self.sketch.as_mut()?;
+        let symbols = sketch.encode(*sent, count);
+        *sent += symbols.len() / SYMBOL_BYTES;
+        Some(pb::ReconcileRequest { symbols, ..pb::ReconcileRequest::default() })
     }
 
     /// Merges one chunk. After the last, once all of it is on the disk, says which

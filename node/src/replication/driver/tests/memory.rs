@@ -306,6 +306,14 @@ impl Replica for Memory {
         Ok(rest.take(items_max).map(|(key, state)| (*key, state.clone())).collect())
     }
 
+    fn records(&self, partition: Partition) -> u64 {
+        self.inner.lock().states.keys().filter(|key| key.partition(PARTITIONS) == partition).count() as u64
+    }
+
+    async fn record(&self, key: Key) -> Result<Option<Bytes>, ReplicaError> {
+        Ok(self.state(key))
+    }
+
     async fn read(&self, key: Key) -> Result<FullState, ReplicaError> {
         let vector = self.vector_of(key.partition(PARTITIONS));
         Ok(FullState { state: self.state(key), seen: vector.clone(), vector, held_in_part: false })
