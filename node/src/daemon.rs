@@ -137,8 +137,11 @@ fn start(arguments: &Arguments) -> Result<(), RunError> {
     logs.finish();
     // Whatever still waits has had its time.
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
-    outcome?;
-    if is_to_begin_anew.into_inner() { Err(RunError::Anew(disk_watch::begin_anew())) } else { Ok(()) }
+    match outcome {
+        Ok(()) if !is_to_begin_anew.into_inner() => Ok(()),
+        Ok(()) | Err(RunError::Restart) => Err(RunError::Anew(disk_watch::begin_anew())),
+        Err(error) => Err(error),
+    }
 }
 
 /// Probes, metrics, token endpoints and the console.

@@ -36,6 +36,7 @@ pub mod feed;
 mod gate;
 mod http_server;
 pub mod membership;
+mod old_snapshot;
 mod open_files;
 pub mod placement;
 #[cfg(feature = "planted-bugs")]

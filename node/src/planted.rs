@@ -107,6 +107,7 @@ plants! {
         FreshBeforeItCame "fresh-before-it-came" "A node says that it is as fresh as what its peers told, though what they named has not come (I13).",
         ReceiptOfAMajority "receipt-of-a-majority" "A receipt says that a region has applied a logout once a majority of its replicas has (I13).",
         ReturningNodeServesEarly "returning-node-serves-early" "A node that has restarted, was paused or is behind serves before it has caught up (I32).",
+        ZonesAreIgnored "zones-are-ignored" "Replicas are placed without regard to availability zones (I33).",
         RemovedNodeIsHeard "removed-node-is-heard" "A removed node may open replication links (I15).",
         TransferIsNotConfirmed "transfer-is-not-confirmed" "What came in a transfer is not confirmed to those who wait for it (I17).",
         TokenForgetsRepairs "token-forgets-repairs" "A token does not name what a quorum read has brought ahead of its entries (I10).",

@@ -19,6 +19,7 @@ use crate::engine::{Engine, EngineConfig, EngineError};
 use crate::env::Environment;
 use crate::gate::Gate;
 use crate::membership::{Lobby, LocalNode, Members, MembershipError};
+use crate::old_snapshot;
 use crate::readiness::{follow_readiness, follow_serving};
 use crate::redis::{RedisListener, RedisParts, RedisServer};
 use crate::reload::{Reloader, Snapshot};
@@ -94,8 +95,11 @@ pub enum RunError {
     /// The log filter.
     #[error("{0}")]
     Logs(String),
-    /// The disk takes writes again.
-    #[error("the disk takes writes again, but this process cannot begin anew: {0}")]
+    /// The node has started from an old snapshot, and has prepared the disk for another start.
+    #[error("this node has started from an old snapshot of its disk and must be started once more")]
+    Restart,
+    /// The process must restart itself and cannot.
+    #[error("this process cannot restart itself; start it again: {0}")]
     Anew(std::io::Error),
     /// Threads, signals.
     #[error("the runtime cannot start: {0}")]
@@ -414,6 +418,7 @@ impl Node {
         let verdict = tokio::select! {
             ended = &mut served => return Ok(ended?),
             verdict = self.members.stopped() => Err(RunError::Membership(verdict)),
+            error = old_snapshot::watch(&self.engine, &self.members) => Err(error),
             () = shutdown => Ok(()),
         };
         self.readiness.set(false);
@@ -459,6 +464,7 @@ fn local_node(config: &Config, key: &ClusterKey) -> LocalNode {
         region: node.region.clone(),
         advertise: node.advertised().to_owned(),
         weight: node.weight,
+        zone: node.zone.clone(),
         bootstrap: node.founds(),
         bootstrap_wait: node.bootstrap_wait(),
         seeds: node.seeds.clone(),

@@ -292,6 +292,7 @@ pub(super) fn member(node: &Node, membership: &Membership) -> pb::Member {
         region: node.region.clone(),
         address: node.address.clone(),
         weight: node.weight,
+        zone: node.zone.clone(),
         state: state.into(),
         voter: membership.voters.contains(&node.replica),
     }

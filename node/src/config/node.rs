@@ -24,6 +24,9 @@ pub struct NodeConfig {
     pub name: String,
     /// In the node's certificate; may be a variable, too.
     pub region: String,
+    /// Its availability zone, if any; may be a variable, too. Replicas go to distinct zones first.
+    #[serde(default)]
+    pub zone: String,
     /// `host:port` to listen at.
     pub listen: String,
     /// `host:port` where other nodes and clients reach this node; `listen` by default.
@@ -149,10 +152,12 @@ impl NodeConfig {
         (self.founder.is_none() || !has_others).then_some(wait)
     }
 
-    /// Takes over environment variables that `name` and `region` stand for, and puts both where `advertise` leaves
+    /// Takes over environment variables that `name`, `region` and `zone` stand for, and puts the first two where `advertise` leaves
     /// room for them, so that all nodes can have one file.
     pub(super) fn fill_in(&mut self, variable: impl Fn(&str) -> Option<String>) -> Result<(), ConfigError> {
-        for (field, value) in [("node.name", &mut self.name), ("node.region", &mut self.region)] {
+        for (field, value) in
+            [("node.name", &mut self.name), ("node.region", &mut self.region), ("node.zone", &mut self.zone)]
+        {
             // No name begins like this.
             let Some(named) = value.strip_prefix('$') else { continue };
             *value =
@@ -183,6 +188,7 @@ impl NodeConfig {
             advertise: Some("127.0.0.1:7001".into()),
             data_dir: "data".into(),
             weight: 1,
+            zone: String::new(),
             founder: None,
             bootstrap: false,
             bootstrap_wait_ms: bootstrap_wait_ms(),
@@ -195,6 +201,9 @@ impl NodeConfig {
         name("node.cluster_id", &self.cluster_id)?;
         name("node.name", &self.name)?;
         name("node.region", &self.region)?;
+        if !self.zone.is_empty() {
+            name("node.zone", &self.zone)?;
+        }
         address("node.listen", &self.listen)?;
         reachable("node.advertise", self.advertised())?;
         ConfigError::check_range("node.weight", self.weight, 1, 1_000)?;

@@ -46,6 +46,7 @@ mod write;
 
 use std::sync::Arc;
 
+pub use checkpoint::rollback::{DiskMark, Rollback};
 pub use clock::{ClockError, ClockState, ClockVerdict};
 pub use command::{
     Changes, Command, Create, Expectation, KeyAction, KeyBirth, KeyWrite, Reply, Rotate, SetChange,

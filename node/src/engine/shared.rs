@@ -8,6 +8,7 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::EngineConfig;
+use super::checkpoint::rollback::Opened;
 use super::clock::ClockGuard;
 use super::currency::CurrentUntil;
 use super::disk::load::Reads;
@@ -69,6 +70,7 @@ pub(super) struct Shared {
     pub(super) counters: Counters,
     pub(super) throttle: Throttle,
     pub(super) current_until: CurrentUntil,
+    pub(super) opened: Opened,
     pub(super) population: Mutex<Population>,
     pub(super) checkpoint_wanted: Notify,
     pub(super) checkpointed: Notify,

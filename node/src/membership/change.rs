@@ -23,6 +23,9 @@ pub struct Candidate {
     pub address: String,
     /// Its weight, from 1.
     pub weight: u32,
+    /// Its availability zone; empty if it has none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub zone: String,
     /// 16 random bytes of its disk, as hexadecimal.
     pub store_id: String,
     /// Its own file says the same weight as when it last told one: what an operator has set since

@@ -58,6 +58,7 @@ mod tests {
             address: String::new(),
             weight: 1,
             state,
+            zone: String::new(),
             store_id: String::new(),
         };
         let nodes = || (1..).map(ReplicaId).zip(nodes);

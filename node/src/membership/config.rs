@@ -20,6 +20,8 @@ pub struct LocalNode {
     pub advertise: String,
     /// Its share of partitions relative to other nodes of its region, 1 to 1000.
     pub weight: u32,
+    /// Its availability zone; empty if it has none.
+    pub zone: String,
     /// It founds the cluster if its disk is empty, unless it is told that there is one.
     pub bootstrap: bool,
     /// How long a founder waits for word of the cluster, before it founds one though too few of the

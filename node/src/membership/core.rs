@@ -38,6 +38,8 @@ pub(super) struct Core {
     pub(super) introductions: Introductions,
     /// When a leader spoke to this node last, by its monotonic clock.
     pub(super) leader_heard: Mutex<Duration>,
+    /// By the same clock; see `abstention`.
+    pub(super) abstains_until: Mutex<Duration>,
 }
 
 /// Where a change has to go.
@@ -101,7 +103,9 @@ impl Core {
     }
 
     async fn propose_here(&self, change: &Change, timeout: Duration) -> Result<Route, MembershipError> {
-        let change = change.settled(&self.view.borrow().nodes);
+        let view = self.view.borrow().clone();
+        let mut change = change.settled(&view.nodes);
+        super::zones::withhold(&mut change, &view.nodes, &self.meeting.book.borrow());
         let write = tokio::time::timeout(timeout, self.raft.client_write(change));
         match write.await {
             Err(_) => Err(no_leader("most voters cannot be reached")),

@@ -24,6 +24,6 @@ pub(super) async fn run(core: Arc<Core>) {
         let pause_ms = core.env.rng.with(|rng| rng.random_range(0..=core.config.election_timeout_ms_max));
         core.raft.runtime_config().elect(false);
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
-        core.raft.runtime_config().elect(true);
+        core.raft.runtime_config().elect(!core.is_abstaining());
     }
 }

@@ -89,6 +89,7 @@ impl DiskIdentity {
             region: local.region.clone(),
             address: local.advertise.clone(),
             weight: local.weight,
+            zone: local.zone.clone(),
             store_id: hexadecimal(&self.store_id),
             keeps_weight: self.told_weight == Some(local.weight),
         }

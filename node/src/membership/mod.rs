@@ -9,6 +9,7 @@
 //! Where nodes are is known sooner than committed (`addresses`); a cluster is founded
 //! once (`founding`), and its nodes have one cluster key (`cluster_key`).
 
+mod abstention;
 mod addresses;
 mod admission;
 mod change;
@@ -38,6 +39,7 @@ mod state;
 mod state_machine;
 mod view;
 mod voters;
+mod zones;
 
 pub use addresses::{AddressBook, Announcement};
 pub use change::{Candidate, Change, ChangeOutcome, REPLICA_ID_MAX, Refusal};

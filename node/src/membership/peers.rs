@@ -58,6 +58,8 @@ impl Peers {
             region: candidate.region.clone(),
             address: candidate.address.clone(),
             weight: candidate.weight,
+            zone: candidate.zone.clone(),
+            supports_zones: true,
             store_id: from_hexadecimal(&candidate.store_id).unwrap_or_default().into(),
             keeps_weight: candidate.keeps_weight,
             epoch: self.epoch(),

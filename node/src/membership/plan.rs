@@ -93,6 +93,7 @@ mod tests {
             region: name[..2].to_owned(),
             address: format!("{name}:7000"),
             weight: 1,
+            zone: String::new(),
             store_id: format!("{store:032x}"),
             keeps_weight: false,
         };

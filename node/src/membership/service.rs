@@ -21,7 +21,7 @@ use super::introductions::Caller;
 use super::state::Lineage;
 use super::{
     Candidate, Change, ChangeOutcome, ClusterState, Membership, MembershipError, Node, NodeState,
-    REPLICA_ID_MAX, Refusal, disk,
+    REPLICA_ID_MAX, Refusal, disk, zones,
 };
 use crate::security::{KeyFingerprint, PeerIdentity};
 use crate::session::ReplicaId;
@@ -52,11 +52,14 @@ impl MembershipService for MembershipRpc {
             region: request.region,
             address: request.address,
             weight: request.weight,
+            zone: request.zone,
             store_id: hexadecimal(&request.store_id),
             keeps_weight: request.keeps_weight,
         };
         check_not_removed(&self.core.view.borrow(), &candidate.store_id, request.epoch)?;
         self.check_key(&candidate, KeyFingerprint::from_bytes(&request.key_fingerprint))?;
+        zones::check_joiner(&self.core.view.borrow().nodes, request.supports_zones)
+            .map_err(|it| refused(&it))?;
         // In time for the joiner to hear that there is a cluster but no leader.
         let timeout = Duration::from_millis(self.core.config.call_timeout_ms / 2);
         let joined = self.core.propose_within(timeout, &Change::Join(candidate)).await;
@@ -99,12 +102,21 @@ impl MembershipService for MembershipRpc {
     }
 
     async fn append_entries(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
-        let answer = self.raft(&request, |rpc| self.core.raft.append_entries(rpc)).await?;
+        let append = |rpc: openraft::raft::AppendEntriesRequest<_>| {
+            self.core.review_abstention(rpc.leader_commit);
+            self.core.raft.append_entries(rpc)
+        };
+        let answer = self.raft(&request, append).await?;
         self.core.hear_leader();
         Ok(answer)
     }
 
     async fn vote(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
+        if self.core.is_abstaining() {
+            return Err(Status::unavailable(
+                "this node has started from an old snapshot and does not vote yet",
+            ));
+        }
         self.raft(&request, |rpc| self.core.raft.vote(rpc)).await
     }
 

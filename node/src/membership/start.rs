@@ -34,6 +34,9 @@ use crate::transport::PeerChannels;
 /// The id of a cluster's first node.
 pub(super) const FOUNDER: ReplicaId = ReplicaId(1);
 
+/// How often a node repeats a zone that the cluster has not committed.
+const ZONE_RETRY: Duration = Duration::from_secs(10);
+
 pub(super) async fn start(
     local: LocalNode,
     config: MembershipConfig,
@@ -159,7 +162,7 @@ async fn run(setup: Setup) -> Result<Members, MembershipError> {
         view: view_sender,
         verdict: verdict.clone(),
     };
-    let (introductions, leader_heard) = Default::default();
+    let (introductions, leader_heard, abstains_until) = Default::default();
     let core = Arc::new(Core {
         raft,
         replica,
@@ -175,6 +178,7 @@ async fn run(setup: Setup) -> Result<Members, MembershipError> {
         log,
         introductions,
         leader_heard,
+        abstains_until,
     });
     core.hear_leader();
     let members = Members { core: core.clone(), verdict: verdict_watch, stop: CancellationToken::new() };
@@ -186,14 +190,14 @@ async fn run(setup: Setup) -> Result<Members, MembershipError> {
         found(&core).await?;
     }
     members.spawn("membership meeting", core.clone().meet_all());
-    if came_back {
+    if came_back || !candidate.zone.is_empty() {
         members.spawn("membership announcement", announce(core, candidate, disk));
     }
     Ok(members)
 }
 
 impl Members {
-    fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+    pub(super) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let stopped = self.stop.clone().cancelled_owned();
         self.core.env.spawn.spawn(
             name,
@@ -259,7 +263,7 @@ async fn found(core: &Core) -> Result<(), MembershipError> {
 
 /// Tells the cluster, after a restart, where this node is now, until somebody
 /// hears it; and learns whether it was removed meanwhile.
-async fn announce(core: Arc<Core>, candidate: Candidate, disk: Disk) {
+async fn announce(core: Arc<Core>, mut candidate: Candidate, disk: Disk) {
     let mut pause = Backoff::new(&core.config);
     loop {
         let told = tell(&core, &candidate).await;
@@ -268,7 +272,10 @@ async fn announce(core: Arc<Core>, candidate: Candidate, disk: Disk) {
                 if let Err(error) = DiskIdentity::weight_told(&disk, &core.local).await {
                     tracing::warn!(%error, "cannot remember the weight that the cluster was told");
                 }
-                return;
+                candidate.keeps_weight = true;
+                if is_zone_committed(&core).await {
+                    return;
+                }
             }
             Err(MembershipError::Refused(Refusal::Removed { replica })) => {
                 core.verdict.send_replace(Some(MembershipError::Removed { replica }));
@@ -285,6 +292,18 @@ async fn announce(core: Arc<Core>, candidate: Candidate, disk: Disk) {
         }
         tokio::time::sleep(pause.next(&core.env)).await;
     }
+}
+
+/// False after [`ZONE_RETRY`] while a member runs an earlier release; see `zones`.
+async fn is_zone_committed(core: &Core) -> bool {
+    let mut view = core.view.clone();
+    let committed =
+        view.wait_for(|view| view.nodes.get(&core.replica).is_some_and(|node| node.zone == core.local.zone));
+    let is_committed = tokio::time::timeout(ZONE_RETRY, committed).await.is_ok();
+    if !is_committed {
+        tracing::info!("node.zone takes effect once all nodes run a release that supports zones");
+    }
+    is_committed
 }
 
 pub(super) async fn tell(core: &Core, candidate: &Candidate) -> Result<ReplicaId, MembershipError> {

@@ -37,6 +37,9 @@ pub struct Node {
     pub address: String,
     /// Its share of partitions relative to other nodes of its region, from 1.
     pub weight: u32,
+    /// Its availability zone; empty if it has none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub zone: String,
     /// Where it is in its life.
     pub state: NodeState,
     /// 16 random bytes of its disk, as hexadecimal; tells a restart from a wiped or cloned node.

@@ -16,6 +16,9 @@ pub struct LayoutNode {
     pub region: String,
     /// Its share relative to other nodes of its region, from 1.
     pub weight: u32,
+    /// Its availability zone; empty if it has none.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub zone: String,
 }
 
 /// The replicas of one partition: for each region, in order of preference.

@@ -50,6 +50,7 @@ mod tests {
 
     fn layout(nodes: &[(u16, &str)]) -> Layout {
         let node = |(id, region): &(u16, &str)| LayoutNode {
+            zone: String::new(),
             replica: ReplicaId(*id),
             region: (*region).to_owned(),
             weight: 1,

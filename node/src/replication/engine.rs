@@ -14,8 +14,8 @@ use super::replica::{
     AppliedBatch, Commits, FullState, KeysToAsk, NewEntries, Replica, ReplicaError, SyncReports,
 };
 use crate::engine::{
-    ClockVerdict, CommitFeed, Covered, Engine, EngineError, Gap, KeyFeed, LogEntry, LogPage, LogRange,
-    Record, StepError,
+    ClockVerdict, CommitFeed, Covered, DiskMark, Engine, EngineError, Gap, KeyFeed, LogEntry, LogPage,
+    LogRange, Record, StepError,
 };
 use crate::env::Environment;
 use crate::membership::{Change, Members, MembershipWatch};
@@ -83,6 +83,10 @@ impl Held for Engine {
 
     fn retired(&self, partition: Partition) -> Retired {
         Self::retired(self, partition)
+    }
+
+    fn synced_block(&self) -> u64 {
+        self.disk_mark().synced_block
     }
 
     fn deferred_origins(&self) -> BTreeSet<Origin> {
@@ -187,6 +191,10 @@ impl Replica for Engine {
 
     fn retire(&self, partition: Partition, floors: Retired) {
         Self::retire(self, partition, floors);
+    }
+
+    fn compare_with_remembered(&self, remembered: DiskMark) {
+        Self::compare_with_remembered(self, remembered);
     }
 
     fn throttle(&self, until: Duration) {

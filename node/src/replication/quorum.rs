@@ -128,6 +128,7 @@ pub(super) mod tests {
             address: String::new(),
             weight: 1,
             state: NodeState::Active,
+            zone: String::new(),
             store_id: String::new(),
         };
         Membership {

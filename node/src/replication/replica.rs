@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 
 use super::core::{ClockBounds, Held};
-use crate::engine::{ClockVerdict, Covered, Gap, LogEntry, LogPage, LogRange};
+use crate::engine::{ClockVerdict, Covered, DiskMark, Gap, LogEntry, LogPage, LogRange};
 use crate::session::{Dot, Key, Origin, Partition, ReplicaId, Retired, VersionVector};
 
 /// The engine could not do it, for example because its disk failed.
@@ -120,6 +120,9 @@ pub trait Replica: Held + Send + Sync + 'static {
 
     /// Drops origins from a partition's version vector. The records must contain all their writes.
     fn retire(&self, partition: Partition, floors: Retired);
+
+    /// Compares the disk with what a peer remembers of it.
+    fn compare_with_remembered(&self, remembered: DiskMark);
 
     /// Notes until when the state may be served, on the monotonic clock.
     fn set_current_until(&self, until: Duration);

@@ -122,6 +122,7 @@ impl Machine {
 
     pub(super) fn local(&self) -> LocalNode {
         LocalNode {
+            zone: String::new(),
             cluster_id: CLUSTER.into(),
             name: self.name.clone(),
             region: self.region_name.clone(),

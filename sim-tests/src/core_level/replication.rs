@@ -64,6 +64,8 @@ impl World {
                     floors.into_iter().for_each(|(partition, it)| run.shared.engine.retire(partition, it));
                 }
             }
+            // Only the full level starts nodes from old snapshots.
+            Effect::CompareDisk(_) => {}
             Effect::Throttle { until } => {
                 if let Some(run) = self.running(at) {
                     run.shared.engine.throttle(until);

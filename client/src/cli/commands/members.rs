@@ -42,7 +42,11 @@ pub(crate) async fn run(place: &Place, args: &NodeName, output: &Output) -> Resu
         table.row([
             member.replica_id.to_string(),
             member.name.clone(),
-            member.region.clone(),
+            if member.zone.is_empty() {
+                member.region.clone()
+            } else {
+                format!("{}/{}", member.region, member.zone)
+            },
             member.address.clone(),
             member.weight.to_string(),
             state_name(member.state).to_owned(),
@@ -60,6 +64,6 @@ fn member_json(member: &Member) -> serde_json::Value {
     json!({
         "replica_id": member.replica_id, "name": member.name, "region": member.region,
         "address": member.address, "weight": member.weight, "state": state_name(member.state),
-        "voter": member.voter,
+        "voter": member.voter, "zone": member.zone,
     })
 }

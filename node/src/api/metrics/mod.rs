@@ -199,6 +199,11 @@ impl Metrics {
             self.handler.revocations_ages().into_iter().map(age).collect(),
         );
         page.gauge(
+            "sojourn_started_from_old_snapshot",
+            "1 if peers remember a newer state of this node's disk than it has started from",
+            f64::from(self.handler.coordinator.engine.rollbacks().borrow().is_some()),
+        );
+        page.gauge(
             "sojourn_catch_up_lag_seconds",
             "How old the writes may be that this node lacks; the value that /readyz?max_lag= checks",
             self.lag().as_secs_f64(),

@@ -8,8 +8,10 @@
 
 mod incarnation;
 mod open;
+mod rebuild;
 mod records;
 mod replay;
+pub(super) mod rollback;
 mod stored_log;
 
 use std::sync::Arc;

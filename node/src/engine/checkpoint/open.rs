@@ -8,9 +8,12 @@ use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::incarnation::{advance_incarnation, latest_start};
+use super::rebuild::rebuild_metadata;
+use super::rollback::{DiskMark, Opened, check_not_outdated};
 use super::stored_log::StoredLog;
 use crate::engine::clock::ClockGuard;
 use crate::engine::currency::CurrentUntil;
+use crate::engine::disk::salvage;
 use crate::engine::error::EngineError;
 use crate::engine::feeds::commits::CommitRing;
 use crate::engine::feeds::ended_cache::EndedCache;
@@ -25,8 +28,9 @@ use crate::engine::write::throttle::Throttle;
 use crate::engine::{Engine, EngineConfig};
 use crate::env::{Clock, Environment};
 use crate::session::hlc::from_wall_ms;
+use crate::session::retention::RETENTION_MS;
 use crate::session::{DecodeLimits, Hlc, Partition};
-use crate::store::keys::{PartitionKey, StoreKey};
+use crate::store::keys::{Incarnation, MetaValue, PartitionKey, StoreKey};
 use crate::store::{Store, StoreError, Tree};
 
 impl Engine {
@@ -42,12 +46,21 @@ impl Engine {
         env: Environment,
     ) -> Result<Arc<Self>, EngineError> {
         config.validate()?;
+        check_not_outdated(&*store)?;
+        let earlier_incarnation = Incarnation::get(&*store)?.map_or(0, |earlier| earlier.0);
         let earlier_wall_ms = latest_start(&*store, env.clock.wall_ms())?;
         let incarnation = advance_incarnation(&*store, &env.rng)?;
         let cells = load_cells(&*store, &config, &*env.clock)?;
         let StoredLog { blocks, next, hlc } = StoredLog::read(&*store)?;
         let global_filter = cells.last().map(|global| global.state.lock().make_global()).unwrap_or_default();
+        let earlier_wall_ms = earlier_wall_ms.max(hlc >> 16);
+        let is_outdated =
+            earlier_wall_ms > 0 && env.clock.wall_ms().saturating_sub(earlier_wall_ms) > RETENTION_MS;
         let shared = Shared {
+            opened: Opened::new(
+                DiskMark { incarnation: earlier_incarnation, synced_block: next },
+                is_outdated,
+            ),
             global_filter,
             log: Log::new(&config, blocks.clone(), next, hlc),
             commits: Arc::new(CommitRing::new(config.feed_bytes_max)),
@@ -62,7 +75,7 @@ impl Engine {
             deferred: Mutex::new(Deferred::default()),
             deferred_added: Notify::new(),
             clock: Mutex::new(Hlc::starting_after(first_stamp(hlc, &config))),
-            earlier_wall_ms: earlier_wall_ms.max(hlc >> 16),
+            earlier_wall_ms,
             clock_guard: ClockGuard::new(config.clock_offset_max_ms),
             incarnation,
             replica: AtomicU16::new(0),
@@ -122,15 +135,22 @@ fn load_cells(store: &dyn Store, config: &EngineConfig, clock: &dyn Clock) -> Re
     let count = config.partitions().count();
     let mut stored: Vec<StoredPartition> =
         (0..count).map(|_| StoredPartition::Held(Box::default())).collect();
-    for (place, bytes) in store.scan(Tree::Partitions, &range.from, &range.to, usize::MAX)? {
+    let range = (&*range.from, &*range.to);
+    for (place, bytes) in salvage::scan(store, Tree::Partitions, range, PartitionKey::BYTES, usize::MAX)? {
         let Partition(number) = PartitionKey::decode(&place)?.0;
         let slot = stored.get_mut(usize::from(number)).ok_or_else(|| StoreError::Unusable {
             detail: format!("it holds partition {number}, but partition_count is {}", config.partition_count),
         })?;
-        *slot = Metadata::decode(bytes).map_err(|error| StoreError::Corrupt {
-            place: format!("partition {number}"),
-            detail: error.to_string(),
-        })?;
+        *slot = match bytes.and_then(|bytes| Metadata::decode(bytes).ok()) {
+            Some(decoded) => decoded,
+            None => {
+                tracing::error!(
+                    partition = number,
+                    "corrupt partition metadata; rebuilding it from the records"
+                );
+                StoredPartition::Held(Box::new(rebuild_metadata(store, Partition(number))?))
+            }
+        };
         if let StoredPartition::Held(metadata) = slot {
             metadata.vectors.advertise_refused_again(clock.wall_ms());
             metadata.ahead_of_log.wait_anew(clock.monotonic());

@@ -178,6 +178,11 @@ impl Log {
         self.wait(block, true).await
     }
 
+    /// All blocks below this one survive a power loss.
+    pub(super) fn synced_below(&self) -> u64 {
+        self.progress.borrow().synced
+    }
+
     /// Waits until a block is in the store.
     pub(super) async fn written(&self, block: u64) -> Result<(), EngineError> {
         self.wait(block, false).await

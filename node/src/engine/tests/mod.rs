@@ -13,6 +13,7 @@ mod reconcile;
 mod release;
 mod remote;
 mod retire;
+mod rollback;
 
 use std::future::Future;
 use std::pin::Pin;

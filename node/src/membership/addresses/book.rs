@@ -23,6 +23,9 @@ pub struct Announcement {
     /// Of its cluster key; none if it has not told it.
     #[serde(default)]
     pub key: Option<KeyFingerprint>,
+    /// Its release places replicas by zone.
+    #[serde(default)]
+    pub supports_zones: bool,
 }
 
 /// The newest announcement of each node.
@@ -40,7 +43,8 @@ impl AddressBook {
     pub fn announce(&mut self, own: ReplicaId, address: &str, key: Option<KeyFingerprint>) {
         self.own = Some(own);
         let number = self.announcements.get(&own).map_or(0, |before| before.number) + 1;
-        self.announcements.insert(own, Announcement { address: address.to_owned(), number, key });
+        self.announcements
+            .insert(own, Announcement { address: address.to_owned(), number, key, supports_zones: true });
     }
 
     /// Takes what somebody has told of a node, if that is the newest; says whether it was.
@@ -63,7 +67,8 @@ impl AddressBook {
             }
             return is_outbid;
         }
-        let is_newer = told.number > known.number;
+        // An earlier release drops the flag from the announcements that it passes on.
+        let is_newer = (told.number, told.supports_zones) > (known.number, known.supports_zones);
         if is_newer {
             *known = told;
         }
@@ -75,7 +80,12 @@ impl AddressBook {
     pub fn hear_unnumbered(&mut self, replica: ReplicaId, address: &str) -> bool {
         let known = self.announcements.get_mut(&replica).filter(|_| self.own != Some(replica));
         let Some(known) = known.filter(|known| known.address != address) else { return false };
-        *known = Announcement { address: address.to_owned(), number: known.number + 1, key: None };
+        *known = Announcement {
+            address: address.to_owned(),
+            number: known.number + 1,
+            key: None,
+            supports_zones: false,
+        };
         true
     }
 
@@ -97,6 +107,11 @@ impl AddressBook {
         told.filter_map(|(replica, told)| Some((*replica, told.key?))).collect()
     }
 
+    /// Whether a node has announced a release that places replicas by zone.
+    pub(in crate::membership) fn supports_zones(&self, replica: ReplicaId) -> bool {
+        self.announcements.get(&replica).is_some_and(|told| told.supports_zones)
+    }
+
     /// The number of the own announcement.
     pub(in crate::membership) fn own_number(&self) -> u64 {
         self.own.and_then(|own| self.announcements.get(&own)).map_or(0, |own| own.number)
@@ -116,7 +131,7 @@ mod tests {
     const PEER: ReplicaId = ReplicaId(2);
 
     fn at(address: &str, number: u64) -> Announcement {
-        Announcement { address: address.to_owned(), number, key: None }
+        Announcement { address: address.to_owned(), number, key: None, supports_zones: true }
     }
 
     fn book() -> AddressBook {

@@ -82,6 +82,7 @@ pub(in crate::membership) fn announcements(book: &AddressBook) -> Vec<pb::Announ
         replica_id: replica.0.into(),
         address: told.address.clone(),
         number: told.number,
+        supports_zones: told.supports_zones,
         key_fingerprint: told.key.map(KeyFingerprint::to_bytes).unwrap_or_default().into(),
     };
     book.iter().map(write).collect()
@@ -90,7 +91,10 @@ pub(in crate::membership) fn announcements(book: &AddressBook) -> Vec<pb::Announ
 fn read(told: pb::Announcement) -> Option<(ReplicaId, Announcement)> {
     let replica = u16::try_from(told.replica_id).ok().filter(|id| *id > 0)?;
     let key = KeyFingerprint::from_bytes(&told.key_fingerprint);
-    Some((ReplicaId(replica), Announcement { address: told.address, number: told.number, key }))
+    Some((
+        ReplicaId(replica),
+        Announcement { address: told.address, number: told.number, key, supports_zones: told.supports_zones },
+    ))
 }
 
 impl Core {

@@ -8,6 +8,7 @@ fn node(id: u16, state: NodeState) -> (ReplicaId, Node) {
         address: format!("n-{id}:7000"),
         weight: 1,
         state,
+        zone: String::new(),
         store_id: format!("{id:032x}"),
     };
     (node.replica, node)

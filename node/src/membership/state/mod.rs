@@ -224,6 +224,7 @@ fn rejoin(known: &mut Node, candidate: &Candidate) -> Result<ChangeOutcome, Refu
     }
     known.address.clone_from(&candidate.address);
     known.weight = candidate.weight;
+    known.zone.clone_from(&candidate.zone);
     Ok(ChangeOutcome::Joined { replica })
 }
 
@@ -234,6 +235,7 @@ fn admitted(replica: ReplicaId, candidate: &Candidate, state: NodeState) -> Node
         region: candidate.region.clone(),
         address: candidate.address.clone(),
         weight: candidate.weight,
+        zone: candidate.zone.clone(),
         state,
         store_id: candidate.store_id.clone(),
     }
@@ -241,8 +243,12 @@ fn admitted(replica: ReplicaId, candidate: &Candidate, state: NodeState) -> Node
 
 fn layout_nodes(nodes: &BTreeMap<ReplicaId, Node>) -> Vec<LayoutNode> {
     let active = nodes.values().filter(|node| node.state == NodeState::Active);
-    let placed =
-        |node: &Node| LayoutNode { replica: node.replica, region: node.region.clone(), weight: node.weight };
+    let placed = |node: &Node| LayoutNode {
+        replica: node.replica,
+        region: node.region.clone(),
+        weight: node.weight,
+        zone: node.zone.clone(),
+    };
     active.map(placed).collect()
 }
 
@@ -251,6 +257,9 @@ fn check_candidate(candidate: &Candidate) -> Result<(), Refusal> {
     check_text("region", &candidate.region)?;
     check_text("address", &candidate.address)?;
     check_text("store_id", &candidate.store_id)?;
+    if !candidate.zone.is_empty() {
+        check_text("zone", &candidate.zone)?;
+    }
     check_weight(candidate.weight)
 }
 

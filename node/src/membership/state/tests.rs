@@ -10,6 +10,7 @@ fn candidate(name: &str, region: &str, store: u32) -> Candidate {
         region: region.to_owned(),
         address: format!("{name}:7000"),
         weight: 1,
+        zone: String::new(),
         store_id: format!("{store:032x}"),
         keeps_weight: false,
     }

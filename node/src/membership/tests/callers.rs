@@ -34,6 +34,8 @@ fn join(name: &str, region: &str) -> JoinRequest {
         region: region.to_owned(),
         address: "x:1".to_owned(),
         weight: 1,
+        zone: String::new(),
+        supports_zones: true,
         store_id: vec![9; 16].into(),
         ..JoinRequest::default()
     }

@@ -40,6 +40,7 @@ async fn who_joined_through_a_node_that_asks_for_no_key_is_kept_out_of_the_layou
         region: "eu".to_owned(),
         address: stranger.local.advertise.clone(),
         weight: 1,
+        zone: String::new(),
         store_id: hexadecimal(&store_id),
         keeps_weight: false,
     };

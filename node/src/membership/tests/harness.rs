@@ -168,6 +168,7 @@ pub(super) struct Machine {
 impl Machine {
     pub(super) fn new(board: &Arc<Switchboard>, name: &str, region: &str) -> Self {
         let local = LocalNode {
+            zone: String::new(),
             cluster_id: "dev".to_owned(),
             name: name.to_owned(),
             region: region.to_owned(),

@@ -14,6 +14,7 @@ fn node(id: u16, region: &str) -> Node {
         address: format!("n-{id}:7000"),
         weight: 1,
         state: NodeState::Active,
+        zone: String::new(),
         store_id: format!("{id:032x}"),
     }
 }

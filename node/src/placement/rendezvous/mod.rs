@@ -26,7 +26,7 @@ impl Layout {
     /// global one, which is the last, on all nodes.
     ///
     /// Each partition gets `replicas_per_region` replicas in every region, or all
-    /// of the region's nodes if they are fewer. The order of `nodes` does not
+    /// of the region's nodes if they are fewer, in distinct zones first. The order of `nodes` does not
     /// matter; a weight of 0 counts as 1.
     #[must_use]
     pub fn compute(
@@ -58,10 +58,22 @@ fn place(
 ) -> RegionReplicas {
     let replicas_max = usize::try_from(replicas_per_region).unwrap_or(usize::MAX);
     let place_in = |nodes: &[&LayoutNode]| {
-        let mut scores: Vec<Score> = nodes.iter().map(|node| Score::of(partition, node)).collect();
-        scores.sort_by_key(|score| Reverse(*score));
-        scores.dedup_by_key(|score| score.replica);
-        scores.into_iter().take(replicas_max).map(|score| score.replica).collect()
+        let mut scored: Vec<(Score, &str)> =
+            nodes.iter().map(|node| (Score::of(partition, node), &*node.zone)).collect();
+        scored.sort_by_key(|(score, _)| Reverse(*score));
+        scored.dedup_by_key(|(score, _)| score.replica);
+        // Zones take turns: the best node of each, then the second best of each. A node without a zone shares none, so
+        // without zones the order is that of the scores.
+        let mut taken: BTreeMap<&str, usize> = BTreeMap::new();
+        let with_turn = |(score, zone): (Score, _)| {
+            if str::is_empty(zone) || planted!(ZonesAreIgnored) {
+                return (0, score.replica);
+            }
+            (*taken.entry(zone).and_modify(|turn| *turn += 1).or_default(), score.replica)
+        };
+        let mut turns: Vec<(usize, ReplicaId)> = scored.into_iter().map(with_turn).collect();
+        turns.sort_by_key(|(turn, _)| *turn);
+        turns.into_iter().take(replicas_max).map(|(_, replica)| replica).collect()
     };
     regions.iter().map(|(region, nodes)| ((*region).to_owned(), place_in(nodes))).collect()
 }

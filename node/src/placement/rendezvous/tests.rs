@@ -6,7 +6,7 @@ use super::*;
 use crate::session::Partition;
 
 fn node(replica: u16, region: &str, weight: u32) -> LayoutNode {
-    LayoutNode { replica: ReplicaId(replica), region: region.to_owned(), weight }
+    LayoutNode { replica: ReplicaId(replica), region: region.to_owned(), weight, zone: String::new() }
 }
 
 fn region_of(replicas: std::ops::Range<u16>, region: &str) -> Vec<LayoutNode> {
@@ -113,4 +113,20 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn losing_one_of_three_zones_leaves_every_partition_its_quorum() {
+    let zone = |replica: u16| replica % 3;
+    let without_quorum = |nodes: &[LayoutNode]| {
+        let layout = Layout::compute(1, 256, 3, nodes);
+        let lost =
+            |replicas: &&RegionReplicas| replicas["eu"].iter().filter(|it| zone(it.0) == 0).count() > 1;
+        layout.session_partitions().filter(lost).count()
+    };
+    for count in [3, 4, 6, 7, 20] {
+        let zoned = |replica| LayoutNode { zone: zone(replica).to_string(), ..node(replica, "eu", 1) };
+        assert_eq!(without_quorum(&(1..=count).map(zoned).collect::<Vec<_>>()), 0, "{count} nodes");
+    }
+    assert!(without_quorum(&(1..=6).map(|replica| node(replica, "eu", 1)).collect::<Vec<_>>()) > 30);
 }

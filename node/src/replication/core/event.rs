@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{LeaseGrant, LeaseRequest, PartitionDigests, PartitionFloors, Topology};
-use crate::engine::{ClockVerdict, Gap, LogEntry, LogPage, LogRange};
+use crate::engine::{ClockVerdict, DiskMark, Gap, LogEntry, LogPage, LogRange};
 use crate::replication::vectors::PartitionVectors;
 use crate::session::{Dot, Origin, Partition, ReplicaId};
 
@@ -178,6 +178,8 @@ pub enum Message {
     },
     /// The sender has retired these origins.
     Retired(PartitionFloors),
+    /// How far the receiver's disk had come before its current start.
+    Remembered(DiskMark),
 }
 
 /// What is equal where two nodes hold the same.
@@ -211,6 +213,8 @@ pub struct Beat {
     pub held_us: u64,
     /// The sender's wall clock, in milliseconds since the Unix epoch; 0: not told.
     pub wall_ms: u64,
+    /// All log blocks of the sender below this one are synced; 0: not told.
+    pub synced_block: u64,
 }
 
 /// Why a link is closed by this side.
@@ -279,6 +283,8 @@ pub enum Effect {
     Release(Vec<Partition>),
     /// Drop origins from the version vectors.
     Retire(PartitionFloors),
+    /// Tell the engine what a peer remembers of this node's disk.
+    CompareDisk(DiskMark),
     /// Go on without entries that no node holds any more.
     PassOver(Gap),
     /// Tell the engine until when its state may be served.

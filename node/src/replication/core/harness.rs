@@ -200,6 +200,10 @@ impl Held for Log {
         self.deferred.clone()
     }
 
+    fn synced_block(&self) -> u64 {
+        0
+    }
+
     fn is_kept(&self, partition: Partition) -> bool {
         !self.seen(partition).dots.is_empty() || self.beyond.get(&partition).is_some_and(|beyond| *beyond > 0)
     }
@@ -406,6 +410,7 @@ impl Net {
                 let log = &mut self.nodes.get_mut(&at).unwrap().log;
                 floors.iter().for_each(|(partition, floors)| log.retire(*partition, floors));
             }
+            Effect::CompareDisk(_) => {}
             Effect::Throttle { until } => self.nodes.get_mut(&at).unwrap().throttled_until = until,
             Effect::StartTransfer { from, partition } => {
                 let floors = self.nodes[&from.0].log.retired(partition);
@@ -601,6 +606,10 @@ impl Held for Holding {
 
     fn deferred_origins(&self) -> std::collections::BTreeSet<crate::session::Origin> {
         Default::default()
+    }
+
+    fn synced_block(&self) -> u64 {
+        0
     }
 
     fn is_kept(&self, _: Partition) -> bool {

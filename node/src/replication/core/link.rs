@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::Beat;
+use super::{Beat, Held};
 use crate::engine::LogEntry;
 use crate::env::Now;
 use crate::replication::config::ReplicationConfig;
@@ -232,10 +232,16 @@ impl Link {
     }
 
     /// A heartbeat to send.
-    pub(super) fn beat(&self, now: Now) -> Beat {
+    pub(super) fn beat(&self, now: Now, engine: &dyn Held) -> Beat {
         let held = |at: Duration| now.monotonic.saturating_sub(at);
         let (echo_us, held) = self.echo.map_or((0, Duration::ZERO), |(sent_us, at)| (sent_us, held(at)));
-        Beat { sent_us: micros(now.monotonic), echo_us, held_us: micros(held), wall_ms: now.wall_ms }
+        Beat {
+            sent_us: micros(now.monotonic),
+            echo_us,
+            held_us: micros(held),
+            wall_ms: now.wall_ms,
+            synced_block: engine.synced_block(),
+        }
     }
 
     /// A heartbeat was received; gives the round trip that it measures.

@@ -41,6 +41,7 @@ mod priority;
 mod push;
 mod report;
 mod retire;
+mod rollback;
 mod staleness;
 mod sync;
 mod topology;
@@ -72,7 +73,7 @@ use self::staleness::Reported;
 use self::sync::Sync;
 use super::config::ReplicationConfig;
 use super::vectors::PartitionVectors;
-use crate::engine::{ClockVerdict, Gap};
+use crate::engine::{ClockVerdict, DiskMark, Gap};
 use crate::env::{Now, StdRng};
 use crate::session::{Origin, Partition, ReplicaId, Retired, VersionVector};
 
@@ -106,6 +107,9 @@ pub trait Held {
 
     /// The digest of the records of a partition.
     fn digest(&self, partition: Partition) -> u128;
+
+    /// All log blocks below this one survive a power loss.
+    fn synced_block(&self) -> u64;
 
     /// Whether anything is held of a partition.
     fn is_kept(&self, partition: Partition) -> bool;
@@ -155,6 +159,10 @@ struct Peer {
     origin: Option<Origin>,
     /// Its release retires origins and reconciles records.
     supports_recovery: bool,
+    /// From the last heartbeat of that start.
+    synced_block: u64,
+    /// How far the disk had come before that start.
+    earlier_disk: DiskMark,
     /// When the last link that had exchanged vectors was last heard.
     last_heard: Duration,
     /// Partitions that both hold.
@@ -341,13 +349,14 @@ impl Core {
     }
 
     fn connected(&mut self, origin: Origin, id: u64, context: &mut Context<'_>) {
+        self.send_remembered(origin, context);
         let Some(peer) = self.peers.get_mut(&origin.replica) else {
             context.effects.push(Effect::Close { peer: origin.replica, reason: CloseReason::Removed });
             return;
         };
         let link = Link::new(id, context.now);
         // At once, so that a node whose clock is off learns it before it serves for long.
-        context.send(origin.replica, Message::Heartbeat(link.beat(context.time())));
+        context.send(origin.replica, Message::Heartbeat(link.beat(context.time(), context.held)));
         if let Some(replaced) = peer.link.replace(link).filter(|replaced| replaced.has_vectors) {
             peer.last_heard = replaced.last_heard;
         }
@@ -408,6 +417,7 @@ impl Core {
             Message::RetireProposal { round, floors } => self.vote(from, round, &floors, context),
             Message::RetireVote { round, rejected } => self.count_vote(from, round, &rejected, context),
             Message::Retired(floors) => self.follow_retirement(from, floors, context),
+            Message::Remembered(mark) => context.effects.push(Effect::CompareDisk(mark)),
             // For whoever waits for acknowledgements; it changes nothing here.
             Message::Applied(_) => {}
         }
@@ -423,6 +433,7 @@ impl Core {
     fn beat(&mut self, from: ReplicaId, beat: Beat, context: &mut Context<'_>) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let Some(link) = &mut peer.link else { return };
+        peer.synced_block = beat.synced_block;
         let is_first = link.is_unheard();
         let round_trip = link.heard(beat, context.now);
         let echoed = Duration::from_micros(beat.echo_us);
@@ -500,6 +511,8 @@ impl Peer {
             link: None,
             origin: None,
             supports_recovery: true,
+            synced_block: 0,
+            earlier_disk: DiskMark::default(),
             last_heard: now,
             shared: Vec::new(),
             delivered: PartitionVectors::new(),

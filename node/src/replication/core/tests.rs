@@ -157,7 +157,7 @@ fn equal_hashes_are_silent_and_others_bring_the_vectors() {
 fn a_silent_link_is_closed() {
     let mut node = Lone::new(1, &[2]);
     node.connect(2);
-    let beat = Message::Heartbeat(Beat { sent_us: 1, echo_us: 0, held_us: 0, wall_ms: 0 });
+    let beat = Message::Heartbeat(Beat { sent_us: 1, echo_us: 0, held_us: 0, ..Beat::default() });
     node.receive(2_000, 2, beat);
     node.at(2_500, Event::Tick);
     let close = Effect::Close { peer: ReplicaId(2), reason: CloseReason::Silent };
@@ -180,7 +180,7 @@ fn the_round_trip_leaves_out_how_long_the_echo_was_held() {
     node.receive(
         50,
         2,
-        Message::Heartbeat(Beat { sent_us: 9, echo_us: 10_000, held_us: 30_000, wall_ms: 0 }),
+        Message::Heartbeat(Beat { sent_us: 9, echo_us: 10_000, held_us: 30_000, ..Beat::default() }),
     );
     let peers = node.core.peers(Duration::from_millis(50), &node.log);
     assert_eq!(peers[0].round_trip_us, Some(10_000));
@@ -304,7 +304,7 @@ fn a_peer_is_known_to_be_gone_once_it_had_time_to_link() {
     let asked = |lone: &Lone, ms| lone.core.round_trips(Duration::from_millis(ms));
     assert_eq!(asked(&lone, 4_999).into_keys().collect::<Vec<_>>(), [ReplicaId(2), ReplicaId(3)]);
     assert_eq!(asked(&lone, 5_000).into_keys().collect::<Vec<_>>(), [ReplicaId(2)]);
-    let beat = Beat { sent_us: 1, echo_us: 60_000, held_us: 0, wall_ms: 0 };
+    let beat = Beat { sent_us: 1, echo_us: 60_000, held_us: 0, ..Beat::default() };
     lone.receive(100, 2, Message::Heartbeat(beat));
     assert_eq!(asked(&lone, 5_000)[&ReplicaId(2)], Duration::from_millis(40), "as it was measured");
     for ms in [2_000, 4_000] {

@@ -100,6 +100,7 @@ impl State {
             Effect::Retire(floors) => {
                 floors.into_iter().for_each(|(partition, it)| replica.retire(partition, it))
             }
+            Effect::CompareDisk(remembered) => replica.compare_with_remembered(remembered),
             Effect::Throttle { until } => replica.throttle(until),
             Effect::PassOver(gap) => replica.pass_over(gap),
             Effect::Release(partitions) => replica.release(partitions),

@@ -196,6 +196,7 @@ mod tests {
             address: String::new(),
             weight: 1,
             state,
+            zone: String::new(),
             store_id: String::new(),
         };
         let nodes = [node(1, NodeState::Active), node(2, NodeState::Active), node(3, NodeState::Removed)];

@@ -60,10 +60,17 @@ impl Service {
         let count = self.shared.membership().layout.partitions.len();
         let number = u16::try_from(partition).ok().filter(|number| usize::from(*number) < count);
         let partition = number.map(Partition).ok_or_else(|| {
-            Status::invalid_argument(format!("partition {partition}; allowed is 0 to {}", count.saturating_sub(1)))
+            Status::invalid_argument(format!(
+                "partition {partition}; allowed is 0 to {}",
+                count.saturating_sub(1)
+            ))
         })?;
         tracing::info!(peer = %peer.replica, partition = partition.0, "transferring a partition");
-        Ok(TransferOut::new(self.shared.replica.clone(), partition, self.shared.config.transfer_chunk_bytes_max))
+        Ok(TransferOut::new(
+            self.shared.replica.clone(),
+            partition,
+            self.shared.config.transfer_chunk_bytes_max,
+        ))
     }
 
     /// For streams that do not name their caller: the certificate must be a member's.

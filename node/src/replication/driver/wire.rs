@@ -6,7 +6,7 @@ use bytes::Bytes;
 use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::frame::Kind;
 
-use crate::engine::{Gap, LogEntry};
+use crate::engine::{DiskMark, Gap, LogEntry};
 use crate::replication::core::{
     Applied, Beat, Hashes, LeaseGrant, LeaseRequest, Message, PartitionDigests, PartitionFloors,
 };
@@ -100,9 +100,12 @@ pub(super) fn encode(message: Message) -> pb::Frame {
             Kind::RetireVote(pb::RetireVote { round, rejected })
         }
         Message::Retired(floors) => Kind::Retired(pb::Retired { floors: encode_floors(&floors) }),
+        Message::Remembered(DiskMark { incarnation, synced_block }) => {
+            Kind::Remembered(pb::Remembered { incarnation, synced_block })
+        }
         Message::Seen(seen) => Kind::Seen(pb::Seen { partitions: vectors::encode(&seen).into() }),
-        Message::Heartbeat(Beat { sent_us, echo_us, held_us, wall_ms }) => {
-            Kind::Heartbeat(pb::Heartbeat { sent_us, echo_us, held_us, wall_ms })
+        Message::Heartbeat(Beat { sent_us, echo_us, held_us, wall_ms, synced_block }) => {
+            Kind::Heartbeat(pb::Heartbeat { sent_us, echo_us, held_us, wall_ms, synced_block })
         }
     })
 }
@@ -159,11 +162,14 @@ pub(super) fn decode(frame: pb::Frame) -> Result<Inbound, FrameError> {
             Message::RetireVote { round, rejected: all_partitions(rejected)? }
         }
         Kind::Retired(pb::Retired { floors }) => Message::Retired(decode_floors(floors)?),
+        Kind::Remembered(pb::Remembered { incarnation, synced_block }) => {
+            Message::Remembered(DiskMark { incarnation, synced_block })
+        }
         Kind::Seen(pb::Seen { partitions }) => {
             Message::Seen(vectors::decode(partitions).map_err(|_| FrameError)?)
         }
-        Kind::Heartbeat(pb::Heartbeat { sent_us, echo_us, held_us, wall_ms }) => {
-            Message::Heartbeat(Beat { sent_us, echo_us, held_us, wall_ms })
+        Kind::Heartbeat(pb::Heartbeat { sent_us, echo_us, held_us, wall_ms, synced_block }) => {
+            Message::Heartbeat(Beat { sent_us, echo_us, held_us, wall_ms, synced_block })
         }
     };
     Ok(Inbound::Message(message))
@@ -260,7 +266,8 @@ mod tests {
             Message::LogTruncated(vec![Partition(65_535)]),
             Message::GapsAsked(vec![Gap { partition: Partition(5), origin, first: 1, last: 7 }]),
             Message::GapsShared(Vec::new()),
-            Message::Heartbeat(Beat { sent_us: 1, echo_us: 2, held_us: 3, wall_ms: 4 }),
+            Message::Heartbeat(Beat { sent_us: 1, echo_us: 2, held_us: 3, wall_ms: 4, synced_block: 5 }),
+            Message::Remembered(DiskMark { incarnation: 7, synced_block: 8 }),
         ];
         for message in messages {
             assert_eq!(decode(encode(message.clone())), Ok(Inbound::Message(message)));

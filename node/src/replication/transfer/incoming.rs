@@ -48,7 +48,9 @@ impl<'a> TransferIn<'a> {
         let mut after = None;
         loop {
             let page = self.replica.scan(self.partition, after, SKETCH_SCAN_ITEMS).await?;
-            page.iter().filter(|(key, _)| !partials.contains(key)).for_each(|(key, record)| sketch.add(*key, record));
+            page.iter()
+                .filter(|(key, _)| !partials.contains(key))
+                .for_each(|(key, record)| sketch.add(*key, record));
             after = page.last().filter(|_| page.len() == SKETCH_SCAN_ITEMS).map(|(key, _)| *key);
             if after.is_none() {
                 break;
@@ -56,7 +58,12 @@ impl<'a> TransferIn<'a> {
         }
         self.sketch = Some((sketch, 0));
         let partition = self.partition.0.into();
-        Ok(self.symbols(SYMBOLS_MIN).map(|request| pb::ReconcileRequest { partition, seed, records, ..request }))
+        Ok(self.symbols(SYMBOLS_MIN).map(|request| pb::ReconcileRequest {
+            partition,
+            seed,
+            records,
+            ..request
+        }))
     }
 
     /// The request that a chunk asks for, if any.

@@ -39,8 +39,14 @@ pub struct TransferOut {
 
 enum Phase {
     /// Adds this replica's records to the symbols that the receiver has sent.
-    Sketching { sketch: Sketch, received: usize },
-    AwaitingSymbols { sketch: Sketch, received: usize },
+    Sketching {
+        sketch: Sketch,
+        received: usize,
+    },
+    AwaitingSymbols {
+        sketch: Sketch,
+        received: usize,
+    },
     /// Sends these records. Every other one was equal when it was scanned, which was after the vector was taken.
     Differences(BTreeSet<Key>),
     All,
@@ -57,7 +63,17 @@ impl TransferOut {
         let retired = replica.retired(partition);
         let not_whole = replica.partials(partition, usize::MAX).into_iter().collect();
         let read = VecDeque::new();
-        Self { replica, partition, chunk_bytes_max, vector, retired, phase: Phase::All, read, after: None, not_whole }
+        Self {
+            replica,
+            partition,
+            chunk_bytes_max,
+            vector,
+            retired,
+            phase: Phase::All,
+            read,
+            after: None,
+            not_whole,
+        }
     }
 
     /// Takes a message of the receiver: the first one before any chunk, later ones after [`Self::awaits_symbols`].
@@ -75,7 +91,8 @@ impl TransferOut {
             Phase::AwaitingSymbols { sketch, received } => (sketch, received),
             _ => return Err(TransferError::Symbols),
         };
-        let received = received + sketch.subtract(received, &request.symbols).ok_or(TransferError::Symbols)?;
+        let received =
+            received + sketch.subtract(received, &request.symbols).ok_or(TransferError::Symbols)?;
         self.phase = if is_first { Phase::Sketching { sketch, received } } else { decoded(sketch, received) };
         Ok(())
     }
@@ -110,7 +127,8 @@ impl TransferOut {
                 break;
             }
             let page = self.scan(SKETCH_SCAN_ITEMS).await?;
-            let Phase::Sketching { mut sketch, received } = std::mem::replace(&mut self.phase, Phase::Done) else {
+            let Phase::Sketching { mut sketch, received } = std::mem::replace(&mut self.phase, Phase::Done)
+            else {
                 break;
             };
             page.iter().for_each(|(key, record)| sketch.add(*key, record));

@@ -98,7 +98,11 @@ impl Sketch {
             return None;
         }
         for symbol in self.symbols.get_mut(first..first.checked_add(count)?)? {
-            symbol.toggle(Symbol { key: encoded.get_u128(), record_hash: encoded.get_u64(), check: encoded.get_u64() });
+            symbol.toggle(Symbol {
+                key: encoded.get_u128(),
+                record_hash: encoded.get_u64(),
+                check: encoded.get_u64(),
+            });
         }
         Some(count)
     }

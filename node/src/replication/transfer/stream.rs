@@ -65,16 +65,24 @@ impl Shared {
         requests: Option<Streaming<pb::ReconcileRequest>>,
     ) -> impl Stream<Item = Result<pb::TransferChunk, Status>> + Send + 'static + use<> {
         let stall = Duration::from_millis(self.config.transfer_stall_ms);
-        let chunks = futures::stream::try_unfold((outgoing, requests), move |(mut outgoing, mut requests)| async move {
-            if let Some(requests) = requests.as_mut().filter(|_| outgoing.awaits_symbols()) {
-                let request = tokio::time::timeout(stall, requests.message()).await;
-                let request = request.map_err(|_| Status::deadline_exceeded("the requested symbols did not arrive"))??;
-                outgoing.take(&request.unwrap_or_default()).map_err(|it| Status::invalid_argument(it.to_string()))?;
-            }
-            let chunk = outgoing.next().await.map_err(|error| Status::unavailable(error.to_string()))?;
-            Ok(chunk.map(|chunk| (chunk, (outgoing, requests))))
-        });
+        let chunks = futures::stream::try_unfold(
+            (outgoing, requests),
+            move |(mut outgoing, mut requests)| async move {
+                if let Some(requests) = requests.as_mut().filter(|_| outgoing.awaits_symbols()) {
+                    let request = tokio::time::timeout(stall, requests.message()).await;
+                    let request = request
+                        .map_err(|_| Status::deadline_exceeded("the requested symbols did not arrive"))??;
+                    outgoing
+                        .take(&request.unwrap_or_default())
+                        .map_err(|it| Status::invalid_argument(it.to_string()))?;
+                }
+                let chunk = outgoing.next().await.map_err(|error| Status::unavailable(error.to_string()))?;
+                Ok(chunk.map(|chunk| (chunk, (outgoing, requests))))
+            },
+        );
         let sent = self.sent.clone();
-        chunks.inspect(move |chunk: &Result<pb::TransferChunk, Status>| chunk.iter().for_each(|it| sent.add_repair(it)))
+        chunks.inspect(move |chunk: &Result<pb::TransferChunk, Status>| {
+            chunk.iter().for_each(|it| sent.add_repair(it))
+        })
     }
 }

@@ -94,6 +94,8 @@ pub enum MetaKey {
     Contacts = 11,
     /// [`WrappedKeys`].
     WrappedKeys = 12,
+    /// [`OutdatedSnapshot`].
+    OutdatedSnapshot = 13,
 }
 
 impl StoreKey for MetaKey {
@@ -118,6 +120,7 @@ impl StoreKey for MetaKey {
             K::SealFingerprint,
             K::Contacts,
             K::WrappedKeys,
+            K::OutdatedSnapshot,
         ];
         known.into_iter().find(|key| bytes == [*key as u8]).ok_or_else(|| no_key(Self::TREE))
     }
@@ -199,6 +202,9 @@ impl StoreKey for RecordKey {
 pub struct PartitionKey(pub Partition);
 
 impl PartitionKey {
+    /// The length of its encoding.
+    pub const BYTES: usize = 2;
+
     /// Every partition.
     #[must_use]
     pub fn range() -> KeyRange {
@@ -323,6 +329,10 @@ pub struct Incarnation(pub u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LatestStart(pub u64);
 
+/// Marks a store that was restored from a snapshot too old to be used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OutdatedSnapshot;
+
 /// The cluster that this store belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterId(pub String);
@@ -381,6 +391,7 @@ meta_value!(Incarnation, Incarnation, |it| it.0.to_be_bytes().to_vec(), |bytes| 
 meta_value!(LatestStart, LatestStart, |it| it.0.to_be_bytes().to_vec(), |bytes| {
     Some(Self(u64::from_be_bytes(bytes.try_into().ok()?)))
 });
+meta_value!(OutdatedSnapshot, OutdatedSnapshot, |_it| Vec::new(), |bytes| bytes.is_empty().then_some(Self));
 meta_value!(ClusterId, ClusterId, |it| it.0.clone().into_bytes(), |bytes| {
     Some(Self(String::from_utf8(bytes.to_vec()).ok()?))
 });

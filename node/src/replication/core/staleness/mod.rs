@@ -155,7 +155,7 @@ impl Core {
     ) {
         let Some(peer) = self.peers.get_mut(&to) else { return };
         let Some(link) = &mut peer.link else { return };
-        let beat = link.beat(context.time());
+        let beat = link.beat(context.time(), context.held);
         if beat.echo_us > 0 {
             let once_shared = link.vectors_sent.keys().filter(|partition| !peer.shared.contains(*partition));
             let told = peer.shared.iter().chain(once_shared).copied().collect::<Vec<_>>();

@@ -74,6 +74,7 @@ impl<R: Replica> Cluster<R> {
                 address: listener.local_addr().unwrap().to_string(),
                 weight: 1,
                 state: NodeState::Active,
+                zone: String::new(),
                 store_id: String::new(),
             };
             replicas.entry(node.region.clone()).or_default().push(node.replica);

@@ -176,6 +176,10 @@ impl Held for Memory {
         Default::default()
     }
 
+    fn synced_block(&self) -> u64 {
+        0
+    }
+
     fn is_kept(&self, partition: Partition) -> bool {
         !self.vector_of(partition).dots.is_empty()
     }
@@ -277,6 +281,8 @@ impl Replica for Memory {
     fn set_current_until(&self, _: std::time::Duration) {}
 
     fn retire(&self, _: Partition, _: crate::session::Retired) {}
+
+    fn compare_with_remembered(&self, _: crate::engine::DiskMark) {}
 
     fn throttle(&self, _: std::time::Duration) {}
 

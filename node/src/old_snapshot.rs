@@ -1,0 +1,29 @@
+//! What a node does once its peers show that it has started from an old snapshot of its disk.
+
+use crate::engine::{Engine, Rollback};
+use crate::membership::Members;
+use crate::run::RunError;
+
+/// Completes only if the node must not keep running.
+pub(crate) async fn watch(engine: &Engine, members: &Members) -> RunError {
+    let mut rollbacks = engine.rollbacks();
+    loop {
+        let found = *rollbacks.borrow_and_update();
+        if let Some(rollback) = found {
+            tracing::warn!(
+                ?rollback,
+                "this node has started from an old snapshot of its disk; writes that only the newer disk held are lost"
+            );
+            members.abstain_until_caught_up();
+            if let Err(error) = engine.store_rollback(rollback).await {
+                return error.into();
+            }
+            if rollback != Rollback::CatchUp {
+                return RunError::Restart;
+            }
+        }
+        if rollbacks.changed().await.is_err() {
+            return std::future::pending().await;
+        }
+    }
+}
