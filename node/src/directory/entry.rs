@@ -35,6 +35,23 @@ impl fmt::Debug for Entry {
 
 const HEAD_BYTES: usize = 8 + 16 + 8;
 
+/// The fields of an [`Entry`] that can be read without allocating.
+#[derive(Clone, Copy)]
+pub(crate) struct EntryHead {
+    pub(crate) login_ms: u64,
+    pub(crate) key: Key,
+    pub(crate) deadline_ms: u64,
+}
+
+impl EntryHead {
+    pub(super) fn decode(bytes: &[u8]) -> Option<Self> {
+        let (login_ms, rest) = bytes.split_first_chunk::<8>()?;
+        let (key, rest) = rest.split_first_chunk::<16>()?;
+        let deadline_ms = u64::from_be_bytes(*rest.first_chunk::<8>()?);
+        Some(Self { login_ms: u64::from_be_bytes(*login_ms), key: Key(*key), deadline_ms })
+    }
+}
+
 impl Entry {
     /// As a member of the set.
     #[must_use]
@@ -52,17 +69,9 @@ impl Entry {
     /// From a member of the set; none if it is no entry.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (login_ms, rest) = bytes.split_first_chunk::<8>()?;
-        let (key, rest) = rest.split_first_chunk::<16>()?;
-        let (deadline_ms, rest) = rest.split_first_chunk::<8>()?;
-        let (region, device) = std::str::from_utf8(rest).ok()?.split_once('\0')?;
-        Some(Self {
-            login_ms: u64::from_be_bytes(*login_ms),
-            key: Key(*key),
-            deadline_ms: u64::from_be_bytes(*deadline_ms),
-            region: region.into(),
-            device: device.into(),
-        })
+        let EntryHead { login_ms, key, deadline_ms } = EntryHead::decode(bytes)?;
+        let (region, device) = std::str::from_utf8(bytes.get(HEAD_BYTES..)?).ok()?.split_once('\0')?;
+        Some(Self { login_ms, key, deadline_ms, region: region.into(), device: device.into() })
     }
 }
 

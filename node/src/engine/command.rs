@@ -63,7 +63,14 @@ impl Changes {
         let attributes = (set_attributes.iter().map(|(name, _)| name))
             .chain(remove_attributes)
             .chain(expected.iter().map(|expected| &expected.name));
+        let members = <&[SetChange; 1]>::try_from(&change_sets[..]).ok().map(|[only]| {
+            let mut members: Vec<&[u8]> = only.add.iter().chain(&only.remove).map(|member| &**member).collect();
+            members.sort_unstable();
+            members.dedup();
+            members
+        });
         set_auth.is_none().then(|| Parts {
+            members,
             attributes: ascending(attributes),
             counters: ascending(add_counters.iter().map(|(name, _)| name)),
             sets: ascending(change_sets.iter().map(|change| &change.name)),

@@ -74,6 +74,11 @@ pub(in crate::coordinator) fn check_device(device: &str) -> Result<(), Failure> 
         .with("actual", device.len()))
 }
 
+/// A limit on sessions needs the whole list, which that limit keeps short.
+fn scope_of(key: Key, sessions_max: usize) -> Scope {
+    if sessions_max > 0 { Scope::Whole } else { Scope::Session(key) }
+}
+
 impl Coordinator {
     /// The whole principal, from disk if necessary.
     pub(super) async fn load_principal(
@@ -82,9 +87,13 @@ impl Coordinator {
         name: &str,
         now_ms: u64,
     ) -> Result<Arc<Principal>, Failure> {
+        self.load_scope(namespace, name, Scope::Whole, now_ms).await
+    }
+
+    async fn load_scope(&self, namespace: &str, name: &str, scope: Scope, now_ms: u64) -> Result<Arc<Principal>, Failure> {
         let place = self.records.place(namespace, name);
         let principal =
-            self.load(|progress| self.records.principal(place, Scope::Whole, now_ms, &progress.loaded));
+            self.load(|progress| self.records.principal(place, scope, now_ms, &progress.loaded));
         Ok(principal.await?.unwrap_or_default())
     }
 
@@ -96,7 +105,7 @@ impl Coordinator {
         key: Key,
         now_ms: u64,
     ) -> Result<Option<u64>, Failure> {
-        let principal = self.load_principal(namespace, name, now_ms).await?;
+        let principal = self.load_scope(namespace, name, Scope::Session(key), now_ms).await?;
         Ok(principal.newest_first(now_ms).find(|entry| entry.key == key).map(|entry| entry.login_ms))
     }
 
@@ -139,9 +148,8 @@ impl Coordinator {
         }
         let policy = self.load_policy(namespace).await?;
         let now_ms = self.engine.trusted_wall_ms()?;
-        let principal = self.load_principal(namespace, name, now_ms).await?;
-        let key = *key;
-        let sessions_max = policy.sessions_max();
+        let (key, sessions_max) = (*key, policy.sessions_max());
+        let principal = self.load_scope(namespace, name, scope_of(key, sessions_max), now_ms).await?;
         let (own, others): (Vec<&Entry>, Vec<&Entry>) =
             principal.newest_first(now_ms).partition(|entry| entry.key == key);
         let over = self.over(&principal, name, &policy, &others, now_ms, deadline).await;
@@ -169,7 +177,7 @@ impl Coordinator {
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let Listing { namespace, principal: name, key } = listing;
-        let principal = self.load_principal(namespace, name, self.engine.trusted_wall_ms()?).await?;
+        let principal = self.load_scope(namespace, name, Scope::Session(*key), self.engine.trusted_wall_ms()?).await?;
         let Some(changes) = principal.list_again(key) else { return Ok(()) };
         self.list(namespace, name, changes, deadline).await
     }
@@ -215,8 +223,9 @@ impl Coordinator {
     pub(in crate::coordinator) async fn unlist(&self, listing: &Listing, deadline: Deadline) {
         let Listing { namespace, principal: name, key } = listing;
         let Ok(now_ms) = self.engine.trusted_wall_ms() else { return };
-        let Ok(principal) = self.load_principal(namespace, name, now_ms).await else { return };
         let Ok(policy) = self.load_policy(namespace).await else { return };
+        let scope = scope_of(*key, policy.sessions_max());
+        let Ok(principal) = self.load_scope(namespace, name, scope, now_ms).await else { return };
         let Some(changes) = principal.forget(key, policy.sessions_max(), now_ms) else { return };
         let forgotten = self.change_principal(namespace, name, changes, Terms::default(), deadline).await;
         if let Err(failure) = forgotten {

@@ -30,6 +30,8 @@ pub(in crate::coordinator) struct Records {
     lookups: Arc<Lookups>,
     secret: [u8; 32],
     principals: Cache<Principal>,
+    /// Without their lists of sessions.
+    logouts: Cache<Principal>,
     policies: Cache<Policy>,
     /// What sessions may hold where no policy says otherwise.
     limits: SessionLimits,
@@ -53,6 +55,9 @@ pub(in crate::coordinator) enum Scope {
     Whole,
     /// Only the records that end sessions. Most principals have none, which a filter shows without a disk read.
     Logouts,
+    /// Its logouts, and the listed sessions that matter to the login or logout of one session where their number has no
+    /// limit: that session, those that have expired, and logins that are not in the past.
+    Session(Key),
 }
 
 impl Records {
@@ -62,8 +67,8 @@ impl Records {
         secret: [u8; 32],
         limits: SessionLimits,
     ) -> Self {
-        let (principals, policies, namespaces) = Default::default();
-        Self { engine, lookups, secret, principals, policies, limits, namespaces }
+        let (principals, logouts, policies, namespaces) = Default::default();
+        Self { engine, lookups, secret, principals, logouts, policies, limits, namespaces }
     }
 
     pub(in crate::coordinator) fn place<'a>(&'a self, namespace: &'a str, principal: &'a str) -> Place<'a> {
@@ -85,14 +90,20 @@ impl Records {
     ) -> Attempt<Option<Arc<Principal>>> {
         let filter = self.engine.global_filter();
         let mut known = Vec::new();
-        for key in place.keys(now_ms).filter(|key| scope == Scope::Whole || filter.may_end_sessions(key)) {
+        for key in place.keys(now_ms).filter(|key| scope != Scope::Logouts || filter.may_end_sessions(key)) {
             let state =
                 self.engine.try_state(key).map_or_else(|| loaded.copy_of_state(key, Wait::Directory), Ok);
             let Some(state) = state? else { continue };
             if scope == Scope::Logouts && matches!(ends_any(&state, &DecodeLimits::default()), Ok(false)) {
                 continue;
             }
-            known.push(self.read_principal(key, &state)?);
+            known.push(match scope {
+                Scope::Whole => self.principals.get(key, &state, || Principal::read(&state, |_| true))?,
+                Scope::Logouts => self.logouts.get(key, &state, || Principal::read(&state, |_| false))?,
+                Scope::Session(own) => Arc::new(Principal::read(&state, |listed| {
+                    listed.key == own || listed.deadline_ms <= now_ms || listed.login_ms >= now_ms
+                })?),
+            });
         }
         Ok(match known.len() {
             0 | 1 => known.pop(),
@@ -149,11 +160,6 @@ impl Records {
             read = self.engine.read(key).await;
         }
         Ok(read?)
-    }
-
-    fn read_principal(&self, key: Key, state: &Bytes) -> Result<Arc<Principal>, DecodeError> {
-        let read = || Session::decode(state, &DecodeLimits::default()).map(|record| Principal::of([&record]));
-        self.principals.get(key, state, read)
     }
 
     fn read_policy(&self, key: Key, state: &Bytes) -> Result<Arc<Policy>, DecodeError> {

@@ -13,7 +13,9 @@ use crdts::CvRDT;
 use super::entry::Entry;
 use crate::engine::{Changes, SetChange};
 use crate::session::epoch::{ENDED, LOGOUTS, covers};
-use crate::session::{AuthBlock, Body, Dot, Key, Members, Session, Value, ValueKind, VersionVector};
+use super::entry::EntryHead;
+use crate::session::codec::excerpt;
+use crate::session::{DecodeError, DecodeLimits, AuthBlock, Body, Dot, Key, Members, Session, Value, ValueKind, VersionVector};
 
 /// Sessions that a logout of all others has spared: the key, then the logout's member.
 const KEPT: &str = "kept";
@@ -57,6 +59,15 @@ impl Principal {
             principal.add(body);
         }
         principal
+    }
+
+    /// What an encoded record says, with only those listed sessions that `is_wanted` selects. The others are not decoded.
+    pub(crate) fn read(record: &Bytes, is_wanted: impl Fn(EntryHead) -> bool) -> Result<Self, DecodeError> {
+        let is_wanted = |set: &str, member: &[u8]| set != SESSIONS || EntryHead::decode(member).is_some_and(&is_wanted);
+        let sets = excerpt::sets_where(record, &DecodeLimits::default(), is_wanted)?;
+        let mut principal = Self::default();
+        principal.add(&Body { sets, ..Body::default() });
+        Ok(principal)
     }
 
     /// What several records of one principal say together.

@@ -87,6 +87,7 @@ impl Entries {
             attributes: names(&self.attributes),
             counters: names(&self.counters),
             sets: names(&self.sets),
+            members: None,
         }
     }
 

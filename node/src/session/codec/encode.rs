@@ -198,7 +198,7 @@ impl Encoder {
         }
     }
 
-    fn presence(&mut self, presence: &Presence) {
+    pub(super) fn presence(&mut self, presence: &Presence) {
         let (additions, in_force) = presence.clocks();
         self.out.varint(additions.dots.len() as u64);
         for (&origin, &seq) in &additions.dots {

@@ -19,11 +19,12 @@ use bytes::Bytes;
 
 use super::decode::{Decoder, Names};
 use super::encode::Encoder;
+use super::members::MemberPlaces;
 use super::origins::{Origins, collect};
 use super::read::Reader;
 use super::write::Writer;
 use super::{DecodeError, DecodeLimits, Section, head};
-use crate::session::{Birth, Body, Name, Origin, Register, Root, Session, Value};
+use crate::session::{Members, SessionView, Birth, Body, Name, Origin, Register, Root, Session, Value};
 
 /// The entries that a change is about: names ascending, each once, none empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -31,13 +32,17 @@ pub(crate) struct Parts<'n> {
     pub(crate) attributes: Vec<&'n str>,
     pub(crate) counters: Vec<&'n str>,
     pub(crate) sets: Vec<&'n str>,
+    /// If `sets` names one set, the members that the change is about, ascending. None: all members.
+    pub(crate) members: Option<Vec<&'n [u8]>>,
 }
 
 impl<'n> Parts<'n> {
     /// What a fragment is about; none if it changes more than an excerpt has.
     pub(crate) fn of(fragment: &'n Session) -> Option<Self> {
         let Body { attributes, counters, sets, .. } = entries_alone(fragment)?;
-        Some(Self { attributes: names(attributes), counters: names(counters), sets: names(sets) })
+        let only_set = sets.values().next().filter(|_| sets.len() == 1);
+        let members = only_set.map(|members| members.keys().map(|member| &**member).collect());
+        Some(Self { attributes: names(attributes), counters: names(counters), sets: names(sets), members })
     }
 }
 
@@ -78,6 +83,8 @@ pub struct Unread {
     pub sets: usize,
     /// Members of the largest of these sets.
     pub set_members: usize,
+    /// Members of the set that the excerpt has in part. Then it has no other set.
+    pub members_of_partial_set: usize,
 }
 
 /// The record that an excerpt was taken from.
@@ -94,6 +101,8 @@ pub(crate) struct Source<'n> {
     attributes: Entries<'n>,
     counters: Entries<'n>,
     sets: Entries<'n>,
+    /// Of the set that was read in part.
+    members: Option<MemberPlaces<'n>>,
     pub(crate) unread: Unread,
 }
 
@@ -155,6 +164,31 @@ pub(crate) fn fragment(
     Ok(Some(Session { birth, complete: false, root: Root::Live(body) }))
 }
 
+/// The sets of a record, with only those members that `is_wanted` selects by set name and member.
+pub(crate) fn sets_where(
+    record: &Bytes,
+    limits: &DecodeLimits,
+    is_wanted: impl Fn(&str, &[u8]) -> bool,
+) -> Result<BTreeMap<Name, Members>, DecodeError> {
+    let mut sets = BTreeMap::new();
+    let view = SessionView::open(record, limits)?;
+    if view.has_ended() {
+        return Ok(sets);
+    }
+    let SessionView { rest: mut decoder, sections, .. } = view;
+    if Section::Auth.is_in(sections) {
+        decoder.skip_auth()?;
+    }
+    decoder.each_entry(Section::Attributes.is_in(sections), |decoder, _| decoder.skip_attribute())?;
+    decoder.each_entry(Section::Counters.is_in(sections), |decoder, _| decoder.shares(|_| {}))?;
+    let mut names = Names::default();
+    while Section::Sets.is_in(sections) && let Some(name) = names.next(&mut decoder.reader)? {
+        let (members, ..) = decoder.members_where(|member, _| is_wanted(name, member), |_| {}, record)?;
+        sets.insert(name.into(), members);
+    }
+    Ok(sets)
+}
+
 fn excerpt<'n>(
     record: &Bytes,
     parts: &Parts<'n>,
@@ -201,16 +235,24 @@ fn excerpt<'n>(
             decoder.shares(|_| {})
         },
     )?;
+    let mut members = None;
+    let read_set = |decoder: &mut Decoder<'_>| {
+        let Some(wanted) = &parts.members else { return decoder.members() };
+        let (found, places) = decoder.some_members(wanted, record)?;
+        members = Some(places);
+        Ok(found)
+    };
     let sets = decoder.entries(
         Section::Sets.is_in(sections),
         &parts.sets,
-        (&mut body.sets, Decoder::members),
+        (&mut body.sets, read_set),
         |decoder, _| {
             unread.sets += 1;
             unread.set_members = unread.set_members.max(decoder.skip_members()?);
             Ok(())
         },
     )?;
+    unread.members_of_partial_set = members.as_ref().map_or(0, |places| places.unread);
     let birth = head.birth();
     let source = Source {
         record: record.clone(),
@@ -223,6 +265,7 @@ fn excerpt<'n>(
         attributes,
         counters,
         sets,
+        members,
         unread,
     };
     Ok(Some((Session { birth, complete: head.complete, root: Root::Live(body) }, source)))
@@ -234,7 +277,7 @@ impl<'a> Decoder<'a> {
         &mut self,
         is_there: bool,
         wanted: &[&'n str],
-        (found, read): (&mut BTreeMap<Name, T>, impl Fn(&mut Self) -> Result<T, DecodeError>),
+        (found, mut read): (&mut BTreeMap<Name, T>, impl FnMut(&mut Self) -> Result<T, DecodeError>),
         mut skip: impl FnMut(&mut Self, &'a str) -> Result<(), DecodeError>,
     ) -> Result<Entries<'n>, DecodeError> {
         let start = self.reader.position();
@@ -287,7 +330,10 @@ impl Source<'_> {
             |encoder: &mut Encoder, register: &Register<Value>| encoder.register(register, Encoder::value);
         self.attributes.replace(&self.record, &mut encoder, &body.attributes, value);
         self.counters.replace(&self.record, &mut encoder, &body.counters, Encoder::counter);
-        self.sets.replace(&self.record, &mut encoder, &body.sets, Encoder::members);
+        self.sets.replace(&self.record, &mut encoder, &body.sets, |encoder, members| match &self.members {
+            Some(places) => places.replace(&self.record, encoder, members),
+            None => encoder.members(members),
+        });
         Some(encoder.out.finish())
     }
 }

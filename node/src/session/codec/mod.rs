@@ -28,6 +28,7 @@ mod encode;
 mod error;
 pub(crate) mod excerpt;
 mod head;
+mod members;
 mod origins;
 pub(crate) mod patch;
 mod read;

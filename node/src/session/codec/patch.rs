@@ -223,7 +223,7 @@ fn covers(clock: &Clock, dot: Dot) -> bool {
 }
 
 impl Decoder<'_> {
-    fn each_entry(
+    pub(super) fn each_entry(
         &mut self,
         mut has_more: bool,
         mut read: impl FnMut(&mut Self, &[u8]) -> Result<(), DecodeError>,
