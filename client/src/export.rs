@@ -27,6 +27,7 @@ const ATTEMPTS_MAX: u32 = 8;
 pub struct Export {
     inner: Arc<Inner>,
     namespace: String,
+    includes_tombstones: bool,
     /// How many partitions are done; the global one comes first.
     done: u32,
     after_key: Bytes,
@@ -41,6 +42,7 @@ impl Client {
         Export {
             inner: self.inner.clone(),
             namespace: namespace.to_owned(),
+            includes_tombstones: false,
             done: 0,
             after_key: Bytes::new(),
             stream: None,
@@ -84,6 +86,18 @@ impl Client {
     /// [`Error::Server`] if the nodes are of a release that cannot tell; otherwise no node that
     /// holds a partition could be reached.
     pub async fn namespaces(&self) -> Result<BTreeMap<String, u64>, Error> {
+        self.list_namespaces(false).await
+    }
+
+    /// As [`Self::namespaces`], but also those that hold only tombstones.
+    ///
+    /// # Errors
+    /// As [`Self::namespaces`].
+    pub async fn namespaces_with_tombstones(&self) -> Result<BTreeMap<String, u64>, Error> {
+        self.list_namespaces(true).await
+    }
+
+    async fn list_namespaces(&self, includes_tombstones: bool) -> Result<BTreeMap<String, u64>, Error> {
         let mut sessions: BTreeMap<String, u64> = BTreeMap::new();
         let global = self.inner.partition_count();
         for partition in 0..=global {
@@ -97,6 +111,9 @@ impl Client {
                 for (namespace, live) in found.live_records {
                     // Those of the global partition are principals and policies.
                     *sessions.entry(namespace).or_default() += if partition == global { 0 } else { live };
+                }
+                for namespace in found.ended_records.into_keys().filter(|_| includes_tombstones) {
+                    sessions.entry(namespace).or_default();
                 }
                 request.after_key = found.rest_after_key;
                 if request.after_key.is_empty() {
@@ -138,6 +155,12 @@ impl Client {
 }
 
 impl Export {
+    /// Also exports the tombstones of sessions that have ended, so that importing an older export cannot revive them.
+    #[must_use]
+    pub fn with_tombstones(self) -> Self {
+        Self { includes_tombstones: true, ..self }
+    }
+
     /// How many partitions are done, and how many there are.
     #[must_use]
     pub fn progress(&self) -> (u32, u32) {
@@ -178,6 +201,7 @@ impl Export {
                     namespace: self.namespace.clone(),
                     partition,
                     after_key: self.after_key.clone(),
+                    include_tombstones: self.includes_tombstones,
                 };
                 none.insert(within(limit, node.export(request)).await.map_err(Problem::of)?.into_inner())
             }

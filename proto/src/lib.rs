@@ -57,6 +57,8 @@ pub mod export {
                 self.expired += other.expired;
                 self.conflicting += other.conflicting;
                 self.refused += other.refused;
+                self.tombstones += other.tombstones;
+                self.ended_with_namespace += other.ended_with_namespace;
             }
         }
     }

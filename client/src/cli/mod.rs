@@ -5,6 +5,7 @@
 
 mod args;
 mod authority;
+mod backup;
 mod bench;
 mod cluster;
 mod commands;
@@ -87,6 +88,8 @@ async fn run(cli: Cli, named: Option<Named>, output: &Output) -> Result<(), CliE
         Command::Principal(args) => commands::principal::run(&place()?, args, output).await,
         Command::Policy(args) => commands::policy::run(&place()?, args, output).await,
         Command::Namespace(command) => commands::namespace::run(&place()?, command, output).await,
+        Command::Backup(args) => backup::backup(&place()?, args, output).await,
+        Command::Restore(args) => backup::restore(place, args, output).await,
         Command::Watch(args) => commands::watch::run(&place()?, args, output).await,
         Command::Access(command) => commands::access::run(command, output),
         Command::Audit(command) => commands::audit::run(command, output),

@@ -502,6 +502,7 @@ async fn every_other_operation_says_which_field_is_wrong() {
     let from = feed_pb::WatchRequest { cursors: vec![cursor], ..watch(Vec::new()) };
     expect("a cursor", done(feed.watch(from).await), "MALFORMED_CURSOR", "cursors");
     let of = |partition, after_key: &[u8]| export_pb::ExportRequest {
+        include_tombstones: false,
         namespace: "shop".into(),
         partition,
         after_key: after_key.to_vec().into(),

@@ -51,7 +51,7 @@ async fn visits(client: &Client, session: &Created) -> Option<i64> {
 }
 
 /// A folder with the cluster key of another cluster.
-fn folder_with_the_key_of(cluster: &Cluster) -> tempfile::TempDir {
+pub(crate) fn folder_with_the_key_of(cluster: &Cluster) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     copy(&cluster.tls_dir(), &folder.path().join("tls"));
     let key = |folder: &Path| folder.join("cluster.key");

@@ -10,6 +10,7 @@
 )]
 
 mod access_tokens;
+mod backup;
 mod bad_input;
 #[cfg(feature = "web")]
 #[path = "../browser/mod.rs"]

@@ -105,6 +105,7 @@ impl Seen for directory::v1::ListPoliciesResponse {
 impl Seen for export::v1::ListNamespacesResponse {
     fn seen_by(mut self, caller: &Caller) -> Self {
         self.live_records.retain(|namespace, _| caller.sees(namespace));
+        self.ended_records.retain(|namespace, _| caller.sees(namespace));
         self
     }
 }

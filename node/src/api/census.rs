@@ -24,6 +24,8 @@ const COUNT_MAX: Duration = Duration::from_millis(50);
 pub(super) struct Census {
     /// Records that live, by namespace. In the global partition these are principals and policies.
     pub(super) live: BTreeMap<String, u64>,
+    /// The other records, by namespace.
+    pub(super) ended: BTreeMap<String, u64>,
     /// Where to go on; none: nothing is left.
     pub(super) rest_after: Option<Key>,
     looked_at: usize,
@@ -84,10 +86,10 @@ impl Handler {
             let now_ms = self.coordinator.engine.trusted_wall_ms()?;
             for (key, state) in &page {
                 let target = Target { key: *key, partition, shown: SecretHash::FIRST };
-                if self.coordinator.is_live(target, state, now_ms).await? {
-                    let view = SessionView::open(state, &self.coordinator.decode_limits)?;
-                    *census.live.entry(view.namespace().to_owned()).or_default() += 1;
-                }
+                let is_live = self.coordinator.is_live(target, state, now_ms).await?;
+                let counts = if is_live { &mut census.live } else { &mut census.ended };
+                let view = SessionView::open(state, &self.coordinator.decode_limits)?;
+                *counts.entry(view.namespace().to_owned()).or_default() += 1;
             }
             census.looked_at += page.len();
             census.rest_after = page.last().filter(|_| page.len() == items_max).map(|(key, _)| *key);

@@ -64,7 +64,8 @@ impl Changes {
             .chain(remove_attributes)
             .chain(expected.iter().map(|expected| &expected.name));
         let members = <&[SetChange; 1]>::try_from(&change_sets[..]).ok().map(|[only]| {
-            let mut members: Vec<&[u8]> = only.add.iter().chain(&only.remove).map(|member| &**member).collect();
+            let mut members: Vec<&[u8]> =
+                only.add.iter().chain(&only.remove).map(|member| &**member).collect();
             members.sort_unstable();
             members.dedup();
             members

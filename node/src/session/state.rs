@@ -95,6 +95,14 @@ impl Session {
         self.body().is_none_or(|body| body.lapsed.is_some())
     }
 
+    /// Whether an earlier copy of this session can be live while this one is over. Otherwise both have the same
+    /// timeouts, and the earlier copy expires first.
+    #[must_use]
+    pub fn may_end_earlier_copies(&self) -> bool {
+        self.birth.generation != Generation::NONE
+            || self.body().is_none_or(|body| body.lapsed.is_some() || !body.idle_timeout_ms.is_empty())
+    }
+
     /// The content, if it is not revoked.
     #[must_use]
     pub fn body(&self) -> Option<&Body> {

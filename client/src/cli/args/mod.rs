@@ -2,6 +2,7 @@
 
 mod access;
 mod audit;
+mod backup;
 mod bench;
 mod cluster;
 mod directory;
@@ -24,6 +25,7 @@ use clap_complete::Shell;
 
 pub(crate) use self::access::{AccessArgs, ContextCommand, Named};
 pub(crate) use self::audit::AuditCommand;
+pub(crate) use self::backup::{BackupArgs, RestoreArgs};
 pub(crate) use self::bench::{BenchArgs, EchoArgs, Mix, Part};
 pub(crate) use self::cluster::{
     ClusterShape, DemoArgs, LinkCommand, NodeCommand, NodeName, StatusArgs, UpArgs,
@@ -125,6 +127,10 @@ pub(crate) enum Command {
     /// Export and import the sessions of a namespace, encrypted.
     #[command(subcommand)]
     Namespace(NamespaceCommand),
+    /// Back up all namespaces of a cluster, encrypted.
+    Backup(BackupArgs),
+    /// Verify backups, or merge them into a cluster.
+    Restore(RestoreArgs),
     /// What a file of grants lets clients do.
     #[command(subcommand)]
     Access(AccessCommand),

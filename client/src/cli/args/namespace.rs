@@ -74,7 +74,7 @@ pub(crate) enum NamespaceCommand {
         #[arg(short, long = "output-file", value_name = "KEY")]
         out: PathBuf,
     },
-    /// Write the live sessions of a namespace, its policy and its principals into a sealed file.
+    /// Write the sessions, tombstones, policy and principals of a namespace into an encrypted file.
     Export(ExportArgs),
     /// Merge the sessions of such a file into the cluster.
     Import(ImportArgs),

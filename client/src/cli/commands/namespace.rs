@@ -1,21 +1,18 @@
 //! `sojourn namespace`.
 
-use std::fs::File;
-use std::io::{BufReader, BufWriter};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use serde::Serialize;
 use serde_json::json;
-use sojourn_client::export_types::{ExportChunk, FileHeader, ImportResponse};
-use sojourn_client::{Client, Export};
+use sojourn_client::Client;
 
 use super::levels::at_levels;
 use super::receipt::{self, Wait, waiting};
 use crate::cli::args::{AskedArgs, ExportArgs, ImportArgs, NamespaceCommand};
-use crate::cli::bench::progress::Progress;
 use crate::cli::cluster::{Place, client};
 use crate::cli::error::CliError;
-use crate::cli::export::{ExportKey, ExportReader, ExportWriter, FileError};
+use crate::cli::export::{
+    CheckedFile, ExportKey, Exported, LATER_LOGOUTS, export_one, import_files, of_file, read_key, show_counts,
+};
 use crate::cli::host;
 use crate::cli::output::{Output, Table};
 use crate::cli::times::{from_now, moment, stamp};
@@ -60,17 +57,27 @@ async fn export(place: &Place, args: ExportArgs, output: &Output) -> Result<(), 
         let namespace = args.namespace.name();
         let exported = export_one(&client, namespace, &file(namespace), &key, output).await?;
         let Some(exported) = exported else { return Err(nothing_of(namespace, &client).await) };
+        report(&exported, output);
         output.json(&exported);
         return Ok(());
     }
     let mut files = Vec::new();
-    for namespace in client.namespaces().await?.into_keys() {
+    for namespace in client.namespaces_with_tombstones().await?.into_keys() {
         // One that has run out since it was listed has no file.
         files.extend(export_one(&client, &namespace, &file(&namespace), &key, output).await?);
     }
+    files.iter().for_each(|exported| report(exported, output));
     output.line(format!("{} namespaces exported", files.len()));
     output.json(&json!({ "exported": files }));
     Ok(())
+}
+
+fn report(Exported { namespace, file, counts }: &Exported, output: &Output) {
+    let (records, tombstones) = (counts.records, counts.tombstones);
+    output.line(format!(
+        "{records} records of {namespace} are in {}, with {tombstones} tombstones",
+        file.display()
+    ));
 }
 
 /// With the names of those that are there, if the nodes tell them.
@@ -78,59 +85,6 @@ async fn nothing_of(namespace: &str, client: &Client) -> CliError {
     let there: Vec<String> = client.namespaces().await.unwrap_or_default().into_keys().collect();
     let there = if there.is_empty() { "none".to_owned() } else { there.join(", ") };
     CliError::Failed(format!("the cluster holds nothing of namespace {namespace}; there is: {there}"))
-}
-
-/// What an export wrote.
-#[derive(Serialize)]
-struct Exported {
-    namespace: String,
-    file: PathBuf,
-    records: u64,
-    incomplete: u64,
-}
-
-/// None, and no file, if there is nothing of the namespace.
-async fn export_one(
-    client: &Client,
-    namespace: &str,
-    out: &Path,
-    key: &ExportKey,
-    output: &Output,
-) -> Result<Option<Exported>, CliError> {
-    let mut export = client.export(namespace);
-    let broken = |error| of_file("cannot write", out, error);
-    // Beside the file, and given its name once it is whole.
-    let dir = out.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let part = tempfile::NamedTempFile::new_in(dir)
-        .map_err(|error| CliError::file("cannot write into", dir, error))?;
-    let first = export.next().await?.unwrap_or_default();
-    let header = FileHeader {
-        namespace: namespace.to_owned(),
-        began_at_ms: host::unix_ms(),
-        lineage: first.lineage.clone(),
-        fingerprint: first.fingerprint.clone(),
-        ..FileHeader::default()
-    };
-    let mut file = ExportWriter::begin(BufWriter::new(part), key, header).map_err(broken)?;
-    let (records, incomplete) =
-        write_all(&mut export, first, &mut file, output).await.map_err(|error| match error {
-            WriteError::Cluster(error) => error.into(),
-            WriteError::File(error) => broken(error),
-        })?;
-    if records + incomplete == 0 {
-        return Ok(None);
-    }
-    let part =
-        file.finish().map_err(broken)?.into_inner().map_err(|error| broken(error.into_error().into()))?;
-    part.as_file().sync_all().map_err(|error| broken(error.into()))?;
-    part.persist_noclobber(out).map_err(|error| broken(error.error.into()))?;
-    output.line(format!("{records} records of {namespace} are in {}", out.display()));
-    if incomplete > 0 {
-        output.note(format!(
-            "{incomplete} sessions are left out: the nodes asked hold only a part of them; try again"
-        ));
-    }
-    Ok(Some(Exported { namespace: namespace.to_owned(), file: out.to_owned(), records, incomplete }))
 }
 
 async fn list(place: &Place, asked: AskedArgs, output: &Output) -> Result<(), CliError> {
@@ -144,113 +98,20 @@ async fn list(place: &Place, asked: AskedArgs, output: &Output) -> Result<(), Cl
 }
 
 impl AskedArgs {
-    async fn client(&self, place: &Place) -> Result<Client, CliError> {
+    pub(crate) async fn client(&self, place: &Place) -> Result<Client, CliError> {
         client(&place.state().await?, self.region.as_deref(), self.timeout).await
     }
 }
 
-enum WriteError {
-    Cluster(sojourn_client::Error),
-    File(FileError),
-}
-
-async fn write_all<W: std::io::Write>(
-    export: &mut Export,
-    first: ExportChunk,
-    file: &mut ExportWriter<W>,
-    output: &Output,
-) -> Result<(u64, u64), WriteError> {
-    let progress = Progress::new(output);
-    let (mut records, mut incomplete) = (0, 0);
-    let mut next = Some(first);
-    while let Some(chunk) = next {
-        records += chunk.records.len() as u64;
-        incomplete += chunk.incomplete;
-        if !chunk.records.is_empty() {
-            file.write(&chunk).map_err(WriteError::File)?;
-        }
-        let (done, all) = export.progress();
-        progress.step(format!("partition {done} of {all}, {records} records"));
-        next = export.next().await.map_err(WriteError::Cluster)?;
-    }
-    Ok((records, incomplete))
-}
-
 async fn import(place: &Place, args: ImportArgs, output: &Output) -> Result<(), CliError> {
     let key = read_key(&args.copy.key_file)?;
-    // All of it is looked through first, so that a damaged file changes nothing.
-    let mut file = open(&args.file, &key)?;
-    let mut records_all = 0;
-    while let Some(chunk) = next(&args.file, &mut file)? {
-        records_all += chunk.records.len() as u64;
-    }
+    let file = CheckedFile::check(&args.file, &key)?;
     let client = args.copy.asked.client(place).await?;
-    let mut file = open(&args.file, &key)?;
-    let header = file.header.clone();
+    let header = &file.header;
     let (at, ago) = (moment(header.began_at_ms), from_now(header.began_at_ms, host::unix_ms()));
     output.note(format!("{} was exported at {at}, {ago}", header.namespace));
-    let taken = merge_all(&client, &header, || next(&args.file, &mut file), records_all, output).await?;
-    show(&header, &taken, output);
+    output.note(LATER_LOGOUTS);
+    let taken = import_files(&client, std::slice::from_ref(&file), &key, output).await?;
+    output.json(&show_counts(json!({ "namespace": header.namespace }), &taken, output));
     Ok(())
-}
-
-async fn merge_all(
-    client: &Client,
-    header: &FileHeader,
-    mut next: impl FnMut() -> Result<Option<ExportChunk>, CliError>,
-    records_all: u64,
-    output: &Output,
-) -> Result<ImportResponse, CliError> {
-    let progress = Progress::new(output);
-    let (mut sum, mut records) = (ImportResponse::default(), 0);
-    while let Some(mut chunk) = next()? {
-        records += chunk.records.len() as u64;
-        (chunk.lineage, chunk.fingerprint) = (header.lineage.clone(), header.fingerprint.clone());
-        sum.add(&client.import(&header.namespace, chunk).await?);
-        progress.step(format!("{records} of {records_all} records"));
-    }
-    Ok(sum)
-}
-
-fn show(header: &FileHeader, taken: &ImportResponse, output: &Output) {
-    let counts = [
-        ("merged", taken.merged, "new here, or changed"),
-        ("unchanged", taken.unchanged, "all of it was here already"),
-        ("ended", taken.ended, "ended here, and stays so"),
-        ("expired", taken.expired, "its time is over"),
-        ("conflicting", taken.conflicting, "this cluster has one of its own, which stays"),
-        ("refused", taken.refused, "malformed, or beyond the limits of the nodes"),
-    ];
-    let mut table = Table::new(["RECORDS", "COUNT", ""]);
-    for (name, count, meaning) in counts {
-        table.row([name.to_owned(), count.to_string(), meaning.to_owned()]);
-    }
-    output.table(&table);
-    let mut json = json!({ "namespace": header.namespace });
-    for (name, count, _) in counts {
-        json[name] = count.into();
-    }
-    output.json(&json);
-}
-
-fn read_key(path: &Path) -> Result<ExportKey, CliError> {
-    ExportKey::read(path).map_err(|error| of_file("cannot use the key file", path, error))
-}
-
-type Reader = ExportReader<BufReader<File>>;
-
-fn open(path: &Path, key: &ExportKey) -> Result<Reader, CliError> {
-    let file = File::open(path).map_err(|error| CliError::file("cannot read", path, error))?;
-    ExportReader::begin(BufReader::new(file), key).map_err(|error| of_file("cannot import", path, error))
-}
-
-fn next(path: &Path, file: &mut Reader) -> Result<Option<ExportChunk>, CliError> {
-    file.next().map_err(|error| of_file("cannot import", path, error))
-}
-
-fn of_file(what: &str, path: &Path, error: FileError) -> CliError {
-    match error {
-        FileError::Io(error) => CliError::file(what, path, error),
-        error => CliError::Failed(format!("{what} {}: {error}", path.display())),
-    }
 }

@@ -1,6 +1,9 @@
 //! Why a file of an export cannot be used.
 
 use std::io;
+use std::path::Path;
+
+use crate::cli::error::CliError;
 
 /// Why a file of an export cannot be used. It never holds what is in the file.
 #[derive(Debug, thiserror::Error)]
@@ -39,4 +42,12 @@ pub(crate) enum FileError {
     /// A key file holds something else.
     #[error("a key file holds 64 hexadecimal digits (32 bytes) and nothing else")]
     MalformedKey,
+}
+
+/// The error of a command that has tried `what` with a file.
+pub(crate) fn of_file(what: &str, path: &Path, error: FileError) -> CliError {
+    match error {
+        FileError::Io(error) => CliError::file(what, path, error),
+        error => CliError::Failed(format!("{what} {}: {error}", path.display())),
+    }
 }

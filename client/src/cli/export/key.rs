@@ -7,7 +7,8 @@ use std::path::Path;
 
 use rand::Rng;
 
-use super::error::FileError;
+use super::error::{FileError, of_file};
+use crate::cli::error::CliError;
 use crate::cli::host;
 
 /// 32 secret bytes.
@@ -21,6 +22,11 @@ impl ExportKey {
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
         file.write_all(format!("{text}\n").as_bytes())?;
         Ok(file.sync_all()?)
+    }
+
+    /// Authenticates the manifest of a backup.
+    pub(crate) fn manifest_mac(&self, manifest: &[u8]) -> blake3::Hash {
+        blake3::keyed_hash(&blake3::derive_key("sojourn 2026-12 backup manifest v1", &self.0), manifest)
     }
 
     /// Reads a key file.
@@ -39,6 +45,11 @@ impl ExportKey {
         }
         Ok(Self(bytes))
     }
+}
+
+/// Reads the key file of a command.
+pub(crate) fn read_key(path: &Path) -> Result<ExportKey, CliError> {
+    ExportKey::read(path).map_err(|error| of_file("cannot use the key file", path, error))
 }
 
 pub(super) fn random() -> [u8; 32] {

@@ -2,11 +2,14 @@
 
 mod error;
 mod file;
+mod import;
 mod key;
 mod seal;
 #[cfg(test)]
 mod tests;
+mod write;
 
-pub(crate) use self::error::FileError;
-pub(crate) use self::file::{ExportReader, ExportWriter};
-pub(crate) use self::key::ExportKey;
+pub(crate) use self::error::of_file;
+pub(crate) use self::import::{CheckedFile, LATER_LOGOUTS, import_files, show_counts};
+pub(crate) use self::key::{ExportKey, read_key};
+pub(crate) use self::write::{Exported, export_one};

@@ -3,6 +3,8 @@ use std::os::unix::fs::PermissionsExt;
 use proptest::prelude::*;
 use sojourn_client::export_types::{ExportChunk, ExportedRecord, FileHeader};
 
+use super::error::FileError;
+use super::file::{ExportReader, ExportWriter};
 use super::*;
 
 const KEY: ExportKey = ExportKey([7; 32]);

@@ -9,9 +9,9 @@ use tokio::sync::OwnedSemaphorePermit;
 use super::super::handler::Handler;
 use super::super::status::{Failure, Reason};
 use super::tag::Tagger;
-use crate::coordinator::Target;
+use super::tombstone::tombstone;
 use crate::coordinator::check_namespace;
-use crate::session::{Key, Liveness, Partition, SecretHash, SessionView};
+use crate::session::{Key, Liveness, Partition, Session, SessionView};
 
 /// States of a chunk, in bytes; one state may be more.
 const CHUNK_BYTES: usize = 512 * 1024;
@@ -30,6 +30,7 @@ pub(super) struct Giver {
     namespace: String,
     partition: Partition,
     after: Option<Key>,
+    includes_tombstones: bool,
     is_over: bool,
     _permit: OwnedSemaphorePermit,
 }
@@ -61,8 +62,18 @@ impl Giver {
         check_namespace(&request.namespace)?;
         let partition = partition(&handler, request.partition)?;
         let after = after(&request.after_key)?;
-        let namespace = request.namespace;
-        Ok(Self { handler, tagger, lineage, namespace, partition, after, is_over: false, _permit: permit })
+        let (namespace, includes_tombstones) = (request.namespace, request.include_tombstones);
+        Ok(Self {
+            handler,
+            tagger,
+            lineage,
+            namespace,
+            partition,
+            after,
+            includes_tombstones,
+            is_over: false,
+            _permit: permit,
+        })
     }
 
     /// The next records; none at the end.
@@ -109,15 +120,22 @@ impl Giver {
             chunk.incomplete += 1;
             return Ok(());
         }
-        let target = Target { key, partition: self.partition, shown: SecretHash::FIRST };
-        if !self.handler.coordinator.is_live(target, state, now_ms).await? {
-            return Ok(());
-        }
-        let tag = self.tagger.tag(&self.lineage, &key, state);
+        let denial = self.handler.coordinator.denial(key, state, now_ms).await?;
+        let state = match &denial {
+            None => Some(state.clone()),
+            Some(denial) if self.includes_tombstones => {
+                let session = Session::decode(state, &self.handler.coordinator.decode_limits)?;
+                tombstone(session, denial, now_ms).map(|tombstone| tombstone.encode())
+            }
+            Some(_) => None,
+        };
+        let Some(state) = state else { return Ok(()) };
+        let tag = self.tagger.tag(&self.lineage, &key, &state);
         chunk.records.push(pb::ExportedRecord {
             key: Bytes::copy_from_slice(&key.0),
-            state: state.clone(),
+            state,
             tag: Bytes::copy_from_slice(tag.as_bytes()),
+            is_tombstone: denial.is_some(),
         });
         Ok(())
     }

@@ -3,6 +3,7 @@
 mod give;
 mod tag;
 mod take;
+mod tombstone;
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -67,6 +68,7 @@ impl Exports {
         let census = self.handler.count(partition, give::after(&request.after_key)?).await?;
         Ok(pb::ListNamespacesResponse {
             live_records: census.live.into_iter().collect(),
+            ended_records: census.ended.into_iter().collect(),
             rest_after_key: census.rest_after.map(|key| Bytes::copy_from_slice(&key.0)).unwrap_or_default(),
         })
     }

@@ -6,6 +6,7 @@ use super::super::handler::Handler;
 use super::super::status::{Failure, Reason};
 use super::tag::Tagger;
 use crate::coordinator::Deadline;
+use crate::coordinator::Denial;
 use crate::coordinator::Target;
 use crate::coordinator::Terms;
 use crate::coordinator::check_namespace;
@@ -76,9 +77,12 @@ impl Handler {
         }
         let command = Command::Merge(Box::new(session));
         match self.coordinator.write(target, command, terms, deadline).await {
-            Ok(committed) if committed.dot.is_some() => taken.merged += 1,
-            Ok(_) => taken.unchanged += 1,
+            Ok(_) if record.is_tombstone => taken.tombstones += 1,
+            Ok(committed) => self.count_merged(key, committed.dot.is_some(), taken).await?,
             Err(failure) => match failure.reason() {
+                Reason::SessionRevoked | Reason::SessionNotFound if record.is_tombstone => {
+                    taken.tombstones += 1
+                }
                 Reason::SessionRevoked => taken.ended += 1,
                 Reason::SessionNotFound => taken.expired += 1,
                 Reason::SessionExists => taken.conflicting += 1,
@@ -87,6 +91,30 @@ impl Handler {
                 _ => return Err(failure),
             },
         }
+        Ok(())
+    }
+
+    /// A merged record is of no use if its principal or its namespace has ended it.
+    async fn count_merged(
+        &self,
+        key: Key,
+        has_changed: bool,
+        taken: &mut pb::ImportResponse,
+    ) -> Result<(), Failure> {
+        let coordinator = &self.coordinator;
+        let denial = match coordinator.engine.read(key).await? {
+            Some(record) => {
+                coordinator.denial(key, &record.state, coordinator.engine.trusted_wall_ms()?).await?
+            }
+            None => Some(Denial::Expired),
+        };
+        taken.ended_with_namespace += u64::from(matches!(denial, Some(Denial::NamespaceEnded)));
+        *match denial {
+            None if has_changed => &mut taken.merged,
+            None => &mut taken.unchanged,
+            Some(Denial::Expired) => &mut taken.expired,
+            Some(_) => &mut taken.ended,
+        } += 1;
         Ok(())
     }
 

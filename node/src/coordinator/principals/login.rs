@@ -90,10 +90,15 @@ impl Coordinator {
         self.load_scope(namespace, name, Scope::Whole, now_ms).await
     }
 
-    async fn load_scope(&self, namespace: &str, name: &str, scope: Scope, now_ms: u64) -> Result<Arc<Principal>, Failure> {
+    async fn load_scope(
+        &self,
+        namespace: &str,
+        name: &str,
+        scope: Scope,
+        now_ms: u64,
+    ) -> Result<Arc<Principal>, Failure> {
         let place = self.records.place(namespace, name);
-        let principal =
-            self.load(|progress| self.records.principal(place, scope, now_ms, &progress.loaded));
+        let principal = self.load(|progress| self.records.principal(place, scope, now_ms, &progress.loaded));
         Ok(principal.await?.unwrap_or_default())
     }
 
@@ -177,7 +182,8 @@ impl Coordinator {
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let Listing { namespace, principal: name, key } = listing;
-        let principal = self.load_scope(namespace, name, Scope::Session(*key), self.engine.trusted_wall_ms()?).await?;
+        let principal =
+            self.load_scope(namespace, name, Scope::Session(*key), self.engine.trusted_wall_ms()?).await?;
         let Some(changes) = principal.list_again(key) else { return Ok(()) };
         self.list(namespace, name, changes, deadline).await
     }

@@ -11,11 +11,13 @@ use bytes::Bytes;
 use crdts::CvRDT;
 
 use super::entry::Entry;
-use crate::engine::{Changes, SetChange};
-use crate::session::epoch::{ENDED, LOGOUTS, covers};
 use super::entry::EntryHead;
+use crate::engine::{Changes, SetChange};
 use crate::session::codec::excerpt;
-use crate::session::{DecodeError, DecodeLimits, AuthBlock, Body, Dot, Key, Members, Session, Value, ValueKind, VersionVector};
+use crate::session::epoch::{ENDED, LOGOUTS, covers};
+use crate::session::{
+    AuthBlock, Body, DecodeError, DecodeLimits, Dot, Key, Members, Session, Value, ValueKind, VersionVector,
+};
 
 /// Sessions that a logout of all others has spared: the key, then the logout's member.
 const KEPT: &str = "kept";
@@ -63,7 +65,8 @@ impl Principal {
 
     /// What an encoded record says, with only those listed sessions that `is_wanted` selects. The others are not decoded.
     pub(crate) fn read(record: &Bytes, is_wanted: impl Fn(EntryHead) -> bool) -> Result<Self, DecodeError> {
-        let is_wanted = |set: &str, member: &[u8]| set != SESSIONS || EntryHead::decode(member).is_some_and(&is_wanted);
+        let is_wanted =
+            |set: &str, member: &[u8]| set != SESSIONS || EntryHead::decode(member).is_some_and(&is_wanted);
         let sets = excerpt::sets_where(record, &DecodeLimits::default(), is_wanted)?;
         let mut principal = Self::default();
         principal.add(&Body { sets, ..Body::default() });

@@ -75,7 +75,8 @@ pub(in crate::engine) fn check_state(
     at_most("attributes_max", body.attributes.len() + unread.attributes, limits.attributes_max)?;
     at_most("counters_max", body.counters.len() + unread.counters, limits.counters_max)?;
     at_most("sets_max", body.sets.len() + unread.sets, limits.sets_max)?;
-    let members = body.sets.values().map(Members::len).max().unwrap_or_default() + unread.members_of_partial_set;
+    let members =
+        body.sets.values().map(Members::len).max().unwrap_or_default() + unread.members_of_partial_set;
     at_most("set_members_max", members.max(unread.set_members), limits.set_members_max)
 }
 

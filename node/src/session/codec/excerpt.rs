@@ -24,7 +24,7 @@ use super::origins::{Origins, collect};
 use super::read::Reader;
 use super::write::Writer;
 use super::{DecodeError, DecodeLimits, Section, head};
-use crate::session::{Members, SessionView, Birth, Body, Name, Origin, Register, Root, Session, Value};
+use crate::session::{Birth, Body, Members, Name, Origin, Register, Root, Session, SessionView, Value};
 
 /// The entries that a change is about: names ascending, each once, none empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -182,7 +182,9 @@ pub(crate) fn sets_where(
     decoder.each_entry(Section::Attributes.is_in(sections), |decoder, _| decoder.skip_attribute())?;
     decoder.each_entry(Section::Counters.is_in(sections), |decoder, _| decoder.shares(|_| {}))?;
     let mut names = Names::default();
-    while Section::Sets.is_in(sections) && let Some(name) = names.next(&mut decoder.reader)? {
+    while Section::Sets.is_in(sections)
+        && let Some(name) = names.next(&mut decoder.reader)?
+    {
         let (members, ..) = decoder.members_where(|member, _| is_wanted(name, member), |_| {}, record)?;
         sets.insert(name.into(), members);
     }

@@ -39,8 +39,29 @@ fn what_has_ended_stays_ended() {
     for held in [None, Some(&exported)] {
         assert_eq!(at(held, 5, IDLE_MS + 1, &brought(&exported)), Err(StepError::Expired));
     }
-    let refused = at(None, 5, 4, &brought(&ended));
-    assert!(matches!(refused, Err(StepError::InvalidArgument { field: "state", .. })), "an end is no import");
+}
+
+#[test]
+fn a_tombstone_ends_its_session_in_either_order_and_names_the_importing_write() {
+    let exported = changed();
+    let ended = at(Some(&exported), 4, 3, &revoke("logout")).unwrap().state;
+    for held in [None, Some(&exported)] {
+        let state = at(held, 9, 4, &brought(&ended)).unwrap().state;
+        let Root::Revoked(revocation) = &state.root else { panic!("{state:?}") };
+        assert_eq!((revocation.seq, &*revocation.reason), (9, "logout"));
+        assert_eq!(at(Some(&state), 10, 5, &brought(&exported)), Err(StepError::Revoked));
+    }
+}
+
+#[test]
+fn a_key_that_was_written_again_replaces_the_tombstone_of_its_earlier_content() {
+    let mut first = changed();
+    first.birth.generation = Generation::NONE.recreated(0);
+    let deleted = at(Some(&first), 4, 3, &revoke("logout")).unwrap().state;
+    let mut second = changed();
+    second.birth.generation = deleted.birth.generation.renewed();
+    assert_eq!(at(Some(&deleted), 5, 4, &brought(&second)).unwrap().state, second);
+    assert_eq!(at(Some(&second), 5, 4, &brought(&deleted)).unwrap().fragment, None);
 }
 
 #[test]

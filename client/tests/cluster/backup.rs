@@ -1,0 +1,104 @@
+//! `sojourn backup` and `sojourn restore`.
+
+use std::path::PathBuf;
+
+use serde_json::Value;
+use sojourn_client::{Auth, Changes, Client, Created};
+
+use crate::export::folder_with_the_key_of;
+use crate::harness::Cluster;
+
+struct Backups(tempfile::TempDir);
+
+impl Backups {
+    fn new(cluster: &Cluster) -> Self {
+        let backups = Self(tempfile::tempdir().unwrap());
+        cluster.command(&["namespace", "key", "-o", &backups.path("key")]);
+        backups
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.0.path().join(name).to_str().unwrap().to_owned()
+    }
+
+    fn run(&self, cluster: &Cluster, arguments: &[&str]) -> String {
+        cluster.text(&[arguments, &["--key-file", &self.path("key")]].concat())
+    }
+
+    fn json(&self, cluster: &Cluster, arguments: &[&str]) -> Value {
+        let text = self.run(cluster, arguments);
+        let first = serde_json::Deserializer::from_str(&text).into_iter().next();
+        first.and_then(Result::ok).unwrap_or_else(|| panic!("{text}"))
+    }
+
+    fn make(&self, cluster: &Cluster) -> String {
+        self.json(cluster, &["backup", &self.path("all")])["dir"].as_str().unwrap().to_owned()
+    }
+}
+
+async fn log_in(client: &Client, namespace: &'static str, user: &str) -> (&'static str, Created) {
+    (namespace, client.create(namespace).changes(Changes::new().auth(Auth::new(user))).await.unwrap())
+}
+
+async fn live(client: &Client, sessions: &[(&str, Created)]) -> Vec<bool> {
+    let mut live = Vec::new();
+    for (namespace, session) in sessions {
+        live.push(client.get(namespace, &session.id).await.is_ok());
+    }
+    live
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_order_of_backups_revives_a_session_that_one_of_them_knows_as_ended() {
+    let old = Cluster::up("eu", 1);
+    let (eu, backups) = (old.client("eu").await, Backups::new(&old));
+    let mut sessions = Vec::new();
+    for (namespace, user) in
+        [("shop", "stays"), ("shop", "revoked"), ("shop", "everywhere"), ("flushed", "ada")]
+    {
+        sessions.push(log_in(&eu, namespace, user).await);
+    }
+    let first = backups.make(&old);
+    eu.revoke("shop", &sessions[1].1.id, "logout").await.unwrap();
+    old.command(&["principal", "logout", "everywhere", "--namespace", "shop"]);
+    old.command(&["namespace", "logout", "flushed"]);
+    sessions.push(log_in(&eu, "shop", "later").await);
+    let second = backups.make(&old);
+    let expected = [true, false, false, false, true];
+
+    let restored = backups.json(&old, &["restore", &first]);
+    assert_eq!((restored["ended"].as_u64(), restored["ended_with_namespace"].as_u64()), (Some(3), Some(1)));
+    assert_eq!(live(&eu, &sessions).await, expected);
+
+    for order in [vec![&first, &second], vec![&second, &first], vec![&backups.path("all")]] {
+        let new = Cluster::up_in(folder_with_the_key_of(&old), "eu", 1);
+        let client = new.client("eu").await;
+        // The imported record of this principal now conflicts, so its logout must come with the tombstones.
+        log_in(&client, "shop", "everywhere").await;
+        for path in order {
+            assert_eq!(backups.json(&new, &["restore", path])["refused"], 0);
+        }
+        assert_eq!(live(&client, &sessions).await, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn verify_notices_an_exchanged_file_a_missing_one_and_a_changed_manifest() {
+    let cluster = Cluster::up("eu", 1);
+    log_in(&cluster.client("eu").await, "shop", "ada").await;
+    let backups = Backups::new(&cluster);
+    let [first, second] = [(); 2].map(|()| PathBuf::from(backups.make(&cluster)));
+    let verify = ["restore", &backups.path("all"), "--verify"];
+    let verified = backups.json(&cluster, &verify);
+    assert_eq!(verified["backups"][1]["records"], 2, "{verified}");
+    assert!(verified["backups"][0]["logouts_until_ms"].is_u64(), "{verified}");
+
+    std::fs::copy(second.join("shop.sojourn"), first.join("shop.sojourn")).unwrap();
+    assert!(backups.run(&cluster, &verify).contains("belongs to another backup"));
+    std::fs::remove_file(first.join("shop.sojourn")).unwrap();
+    assert!(backups.run(&cluster, &verify).contains("cannot read"));
+    let manifest = std::fs::read_to_string(first.join("manifest.json")).unwrap();
+    std::fs::write(first.join("manifest.json"), manifest.replace("\"records\": 2", "\"records\": 3"))
+        .unwrap();
+    assert!(backups.run(&cluster, &verify).contains("it was changed"));
+}
