@@ -22,6 +22,7 @@ Examples:
   sojourn bench --only touches                        what a touch costs between regions
   sojourn bench --only life --sessions 1000000 --expire-after-s 600 --picture life.svg
                                                       memory and disk of a million sessions
+  sojourn bench --only recovery --sessions 1000000    catch-up, repair and restarts
   sojourn bench --against before.json                 beside an earlier run, which was kept with
                                                       `sojourn --output json bench > before.json`
 
@@ -85,6 +86,9 @@ pub(crate) struct BenchArgs {
     /// Writes whose way to another region is timed.
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) convergence_samples: u32,
+    /// How often `recovery` restarts a node.
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(2..=100_000))]
+    pub(crate) restarts: u32,
     /// Show the figures beside those of an earlier run, which `sojourn --output json bench > FILE` has kept.
     #[arg(long, value_name = "FILE")]
     pub(crate) against: Option<PathBuf>,
@@ -134,6 +138,11 @@ pub(crate) enum Part {
     /// Memory and disk while `--sessions` are made, read, changed, kept over a restart and expire. Only if it is named:
     /// it takes minutes.
     Life,
+    /// Catch-up, repair among `--sessions`, `--restarts` restarts, logouts in a write burst, and many logins of one user.
+    /// Only if it is named: it takes minutes.
+    Recovery,
+    /// Gossip, connections and memory of an idle node in clusters of 3 to 100 nodes. Only if it is named.
+    Scale,
     /// Bytes between regions for one changed field.
     Bytes,
     /// Bytes between regions for a touch, with 90 % touches, with and without coalescing.

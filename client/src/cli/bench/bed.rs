@@ -115,6 +115,18 @@ impl Bed {
         self.operations.as_deref()
     }
 
+    /// Where each node tells its metrics, if they were started here.
+    pub(crate) fn all_operations(&self) -> Vec<String> {
+        self.state.nodes.iter().filter_map(|node| self.cluster.as_ref()?.plan().operations(node)).collect()
+    }
+
+    /// The processes, to stop and start nodes.
+    pub(crate) fn processes(&self) -> Result<&LocalCluster, CliError> {
+        self.cluster
+            .as_ref()
+            .ok_or_else(|| CliError::Failed("the cluster was not started by the benchmark".into()))
+    }
+
     /// Where that node takes Redis clients, if it is known.
     pub(crate) fn redis_port(&self) -> Option<u16> {
         self.redis_port

@@ -18,7 +18,8 @@ use std::path::Path;
 use self::against::Earlier;
 use self::bed::Bed;
 use self::parts::{
-    beyond_memory, footprint, growth, guards, life, loads, memory, redis_clients, regions, replicas, turnover,
+    beyond_memory, footprint, growth, guards, life, loads, memory, recovery, redis_clients, regions,
+    replicas, scale, turnover,
 };
 use self::progress::Progress;
 use self::report::Report;
@@ -103,6 +104,12 @@ async fn measure(data: Option<&Path>, args: &BenchArgs, output: &Output) -> Resu
     if args.only.contains(&Part::Life) {
         let part = "the life of many sessions";
         report.part(&progress, part, async |report| life::run(args, &progress, report).await).await;
+    }
+    if args.only.contains(&Part::Recovery) {
+        recovery::run(args, &progress, &mut report).await;
+    }
+    if args.only.contains(&Part::Scale) {
+        scale::run(args, &progress, &mut report).await;
     }
     drop(progress);
     if let Some(earlier) = earlier {

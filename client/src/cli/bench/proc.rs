@@ -23,6 +23,20 @@ pub(crate) fn written_bytes(pid: u32) -> Option<u64> {
     parse_written(&std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?)
 }
 
+/// Bytes that a process has read from files and sockets so far; none without `/proc`.
+pub(crate) fn read_bytes(pid: u32) -> Option<u64> {
+    let io = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
+    io.lines().find_map(|line| line.strip_prefix("rchar: "))?.trim().parse().ok()
+}
+
+/// Sockets that a process has open; none without `/proc`.
+pub(crate) fn sockets(pid: u32) -> Option<u64> {
+    let targets = std::fs::read_dir(format!("/proc/{pid}/fd"))
+        .ok()?
+        .filter_map(|fd| std::fs::read_link(fd.ok()?.path()).ok());
+    Some(targets.filter(|target| target.to_string_lossy().starts_with("socket:")).count() as u64)
+}
+
 /// proc(5): `utime` and `stime` are fields 14 and 15; the name in field 2 may hold spaces.
 fn parse_cpu(stat: &str) -> Option<u64> {
     let (_, after_name) = stat.rsplit_once(')')?;

@@ -237,11 +237,19 @@ pub(crate) struct EngineSection {
     /// In what time each session is looked at once; none: as nodes do by themselves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) sweep_interval_ms: Option<u64>,
+    /// The size of the log; none: as nodes do by themselves.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) log_disk_bytes_max: Option<u64>,
 }
 
 impl Default for EngineSection {
     fn default() -> Self {
-        Self { cache_bytes_max: CACHE_BYTES, removal_margin_ms: None, sweep_interval_ms: None }
+        Self {
+            cache_bytes_max: CACHE_BYTES,
+            removal_margin_ms: None,
+            sweep_interval_ms: None,
+            log_disk_bytes_max: None,
+        }
     }
 }
 

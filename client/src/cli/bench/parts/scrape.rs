@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::cli::bench::bed::Bed;
 use crate::cli::error::CliError;
 
 const PACE: Duration = Duration::from_secs(1);
@@ -20,11 +21,24 @@ pub(super) async fn scrape_on(address: &str) -> CliError {
     }
 }
 
-async fn scrape(address: &str) -> io::Result<()> {
+/// The bytes that all nodes have sent each other for a purpose, such as `gossip`.
+pub(super) async fn sent_bytes(bed: &Bed, purpose: &str) -> Result<f64, CliError> {
+    let series = format!("sojourn_sent_bytes_total{{purpose=\"{purpose}\"}} ");
+    let mut sum = 0.0;
+    for address in bed.all_operations() {
+        let page =
+            scrape(&address).await.map_err(|error| CliError::io("cannot read a node's metrics", error))?;
+        let value = page.lines().find_map(|line| line.strip_prefix(&series)?.parse::<f64>().ok());
+        sum += value.ok_or_else(|| CliError::Failed(format!("a node's metrics lack {series}")))?;
+    }
+    Ok(sum)
+}
+
+async fn scrape(address: &str) -> io::Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     let request = format!("GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await?;
-    if answer.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(io::ErrorKind::InvalidData.into()) }
+    if answer.starts_with("HTTP/1.1 200") { Ok(answer) } else { Err(io::ErrorKind::InvalidData.into()) }
 }

@@ -1,0 +1,22 @@
+//! What it costs to come back: after an absence, after many restarts, and during a write burst.
+
+mod burst;
+mod catch_up;
+mod logins;
+mod region;
+mod repair;
+mod restarts;
+
+use crate::cli::args::BenchArgs;
+use crate::cli::bench::progress::Progress;
+use crate::cli::bench::report::Report;
+
+pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) {
+    report.part(progress, "catching up from the log", async |report| catch_up::run(args, report).await).await;
+    report
+        .part(progress, "logouts during a write burst", async |report| burst::run(args, report).await)
+        .await;
+    report.part(progress, "many logins of one user", async |report| logins::run(args, report).await).await;
+    report.part(progress, "repair", async |report| repair::run(args, progress, report).await).await;
+    report.part(progress, "restarts", async |report| restarts::run(args, progress, report).await).await;
+}
