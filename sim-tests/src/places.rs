@@ -105,6 +105,7 @@ fn places(fault: &mut Fault) -> Places<'_> {
         | Fault::RegionLost { region }
         | Fault::AddNode { region }
         | Fault::WrongKey { region }
+        | Fault::Restore { region }
         | Fault::Overload { region } => (Vec::new(), vec![region], None),
         Fault::Partition { left, .. } | Fault::NodesMoved { nodes: left } => {
             (Vec::new(), Vec::new(), Some(left))

@@ -68,6 +68,8 @@ fn plan_of(plant: Plant, scenario: Option<&Scenario>, seed: u64) -> Plan {
         Plant::FounderFoundsAgain => Some("founder-loses-its-disk"),
         Plant::KeysLookAlike => Some("wrong-key"),
         Plant::NewAddressIsNotHeard => Some("most-nodes-move"),
+        Plant::ReturningNodeServesEarly => Some("returning-node"),
+        Plant::ZonesAreIgnored => Some("zone-lost"),
         Plant::LateSaveBeginsAnew => Some("late-save"),
         Plant::LeaseSkipsListedWrites => Some("redis-long-freeze"),
         Plant::StaleSaveIsStored

@@ -129,6 +129,10 @@ impl Coordinator {
             return Ok(Some(Denial::PrincipalEnded(Ended::BySessionsMax)));
         }
         let mut view = SessionView::open(state, &self.decode_limits)?;
+        // Principals and policies are no sessions: neither a policy nor the end of their namespace ends them.
+        if self.engine.partition(&key) == self.global() {
+            return Ok((view.liveness(now_ms) != Liveness::Live).then_some(Denial::Expired));
+        }
         let in_force = self.records.policy(view.namespace(), &progress.loaded)?;
         match self.check_validity(
             &mut view,

@@ -35,6 +35,7 @@ pub(super) struct Machine {
     /// The region's place in the plan.
     pub(super) region: usize,
     pub(super) region_name: String,
+    pub(super) zone: String,
     pub(super) disk: SimDisk,
     /// Raft's part of the disk: what the node knows of the membership.
     pub(super) known: Option<Arc<ClusterState>>,
@@ -122,7 +123,7 @@ impl Machine {
 
     pub(super) fn local(&self) -> LocalNode {
         LocalNode {
-            zone: String::new(),
+            zone: self.zone.clone(),
             cluster_id: CLUSTER.into(),
             name: self.name.clone(),
             region: self.region_name.clone(),
@@ -164,6 +165,7 @@ impl World {
             name: format!("n{}", id.0),
             region,
             region_name: region_name.unwrap_or_default(),
+            zone: self.plan.zone_name(id),
             disk: SimDisk::new(),
             known: None,
             clock: Arc::new(NodeClock::new(self.time, offset_ms)),

@@ -99,7 +99,7 @@ fn candidate(machine: &Machine, store_id: [u8; 16]) -> sojourn_node::membership:
         region: local.region,
         address: local.advertise,
         weight: local.weight,
-        zone: String::new(),
+        zone: local.zone,
         store_id: store_id.iter().map(|byte| format!("{byte:02x}")).collect(),
         keeps_weight: false,
     }

@@ -40,6 +40,7 @@ fn every_kind_can_be_written() {
             | FaultClass::RegionLost
             | FaultClass::AddNode
             | FaultClass::WrongKey
+            | FaultClass::Restore
             | FaultClass::Overload => "region = \"us\"",
             FaultClass::NodesMoved => "nodes = [\"eu-1\", \"us-1\"]",
             FaultClass::Partition => "left = [\"eu-1\"]",

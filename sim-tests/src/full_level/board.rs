@@ -29,6 +29,21 @@ pub(super) enum Stage {
     Comparison,
 }
 
+/// What the operators are to do with a backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Backup {
+    Make {
+        region: usize,
+    },
+    Restore {
+        region: usize,
+    },
+    /// Nothing. The last restore has brought so many records.
+    Done {
+        records: usize,
+    },
+}
+
 /// What a node said of itself last.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Report {
@@ -76,6 +91,7 @@ pub(super) struct Board {
     pub(super) stage: watch::Sender<Stage>,
     /// The region under load, if one is.
     pub(super) overload: watch::Sender<Option<usize>>,
+    pub(super) backup: watch::Sender<Backup>,
     pub(super) state: Mutex<State>,
 }
 
@@ -127,7 +143,13 @@ impl State {
 impl Board {
     pub(super) fn new(planned_sessions: u32) -> Self {
         let (stage, overload) = (watch::Sender::new(Stage::Start), watch::Sender::new(None));
-        Self { planned_sessions, stage, overload, state: Mutex::default() }
+        Self {
+            planned_sessions,
+            stage,
+            overload,
+            backup: watch::Sender::new(Backup::Done { records: 0 }),
+            state: Mutex::default(),
+        }
     }
 
     /// The plan's sessions that have been made.

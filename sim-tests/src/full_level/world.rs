@@ -178,6 +178,7 @@ impl World {
         let shape = &self.plan.shape;
         let region_name = self.region_name(region);
         let mut config = node_config(&self.plan, &self.authority, (&name, &region_name), &founder, &seeds)?;
+        config.node.zone = self.plan.zone_name(id);
         if key == Key::Another {
             config.keys.cluster_key_file = self.authority.another_key();
         }

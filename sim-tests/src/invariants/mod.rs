@@ -33,6 +33,8 @@ mod i28_redis_deletes;
 mod i29_redis_values;
 mod i30_redis_atomicity;
 mod i31_redis_local_first;
+mod i32_current_reads;
+mod i33_zones;
 #[cfg(test)]
 mod redis_tests;
 #[cfg(test)]
@@ -103,6 +105,8 @@ impl Judges {
             Box::new(i29_redis_values::RedisValues),
             Box::new(i30_redis_atomicity::RedisAtomicity),
             Box::new(i31_redis_local_first::RedisLocalFirst),
+            Box::new(i32_current_reads::CurrentReads),
+            Box::new(i33_zones::Zones),
         ];
         Self { oracle: Oracle::new(plan), invariants }
     }

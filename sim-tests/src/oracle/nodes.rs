@@ -35,6 +35,8 @@ pub(crate) struct Nodes {
     calm_since_us: u64,
     /// When a fault of the network ended last.
     healed_us: Option<u64>,
+    /// When each fault acted that can disturb the links within a region, by its number.
+    local_network_faults: BTreeMap<usize, Span>,
     is_layout_changed: bool,
     /// When the copies of disks were made, by the number of the fault.
     backups_us: BTreeMap<usize, u64>,
@@ -50,6 +52,7 @@ impl Nodes {
             network_faults: BTreeSet::new(),
             calm_since_us: 0,
             healed_us: None,
+            local_network_faults: BTreeMap::new(),
             is_layout_changed: false,
             backups_us: BTreeMap::new(),
         }
@@ -91,6 +94,9 @@ impl Nodes {
         self.is_layout_changed |= changes_layout(class);
         let Some(planned) = self.plan.faults.get(number).cloned() else { return };
         let span = Span { from_us: at_us, until_us: None };
+        if is_of_network(class) && class != FaultClass::RegionCut {
+            self.local_network_faults.insert(number, span);
+        }
         match planned.fault {
             Fault::FailedSync { node } | Fault::DiskFull { node } | Fault::DiskError { node } => {
                 let node = self.node(node);
@@ -103,7 +109,9 @@ impl Nodes {
             | Fault::BootClockBack { node, .. } => {
                 self.node(node).clock_faults.insert(number, span);
             }
-            Fault::BackupRestored { .. } => drop(self.backups_us.insert(number, at_us)),
+            Fault::BackupRestored { .. } | Fault::OldSnapshot { .. } => {
+                self.backups_us.insert(number, at_us);
+            }
             // A fenced node keeps its disk, but nobody reads it any more.
             Fault::ClonedDisk { node }
             | Fault::WipedNode { node }
@@ -121,6 +129,7 @@ impl Nodes {
     }
 
     fn ends(&mut self, at_us: u64, number: usize, class: FaultClass) {
+        self.local_network_faults.entry(number).and_modify(|span| span.until_us = Some(at_us));
         if self.network_faults.remove(&number) {
             self.healed_us = Some(at_us);
             if self.network_faults.is_empty() {
@@ -203,6 +212,25 @@ impl Nodes {
         let class = |number: &usize| self.plan.faults.get(*number).map(|planned| planned.fault.class());
         self.healed_us.is_none_or(|healed_us| healed_us + RELINK_US < from_us)
             && self.network_faults.iter().all(|number| class(number) == Some(FaultClass::RegionCut))
+    }
+
+    /// Whether no fault has disturbed the links within any region between these times.
+    pub(crate) fn are_regions_connected(&self, from_us: u64, until_us: u64) -> bool {
+        !self.local_network_faults.values().any(|span| span.touches(from_us, until_us, 0))
+    }
+
+    /// Whether a node's disk was slow or refused writes between these times.
+    pub(crate) fn has_disk_trouble(&self, node: NodeId, from_us: u64, until_us: u64) -> bool {
+        self.nodes.get(&node).is_some_and(|node| {
+            let mut spans = node.bad_disk.iter().chain(node.slow.iter().map(|(span, _)| span));
+            spans.any(|span| span.touches(from_us, until_us, 0))
+        })
+    }
+
+    /// Whether a node has run without a pause from this time until now.
+    pub(crate) fn has_run_since(&self, node: NodeId, from_us: u64) -> bool {
+        let was_paused = |node: &Node| node.pauses.iter().any(|span| span.touches(from_us, u64::MAX, 0));
+        self.runs(node) && self.up_since_us(node) <= from_us && !self.nodes.get(&node).is_some_and(was_paused)
     }
 
     /// Whether no link is disturbed by a fault.
@@ -313,8 +341,8 @@ fn is_of_network(class: FaultClass) -> bool {
 
 fn changes_layout(class: FaultClass) -> bool {
     use FaultClass::{
-        AddNode, BackupRestored, ClonedDisk, DrainNode, RegionLost, RemoveNode, RemovedNodeReturns,
-        ReplaceNode, RetireNode, WipedNode,
+        AddNode, BackupRestored, ClonedDisk, DrainNode, OldSnapshot, RegionLost, RemoveNode,
+        RemovedNodeReturns, ReplaceNode, RetireNode, WipedNode,
     };
     matches!(
         class,
@@ -328,5 +356,6 @@ fn changes_layout(class: FaultClass) -> bool {
             | WipedNode
             | ClonedDisk
             | BackupRestored
+            | OldSnapshot
     )
 }

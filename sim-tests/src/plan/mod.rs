@@ -24,7 +24,7 @@ use serde::{Deserialize, Serialize};
 /// Grows whenever a seed would draw another plan. A
 /// replay line names it, so that a seed of another version is refused rather
 /// than silently replayed as something else.
-pub const PLAN_VERSION: u32 = 3;
+pub const PLAN_VERSION: u32 = 4;
 
 /// How much of the product takes part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -72,6 +72,16 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// A node's `node.zone`. Only plans that lose a zone have zones, so that the others test clusters without them.
+    #[must_use]
+    pub fn zone_name(&self, node: NodeId) -> String {
+        let has_zones = self.faults.iter().any(|planned| planned.fault.class() == FaultClass::ZoneLoss);
+        self.shape
+            .zone_of(node)
+            .filter(|_| has_zones)
+            .map_or_else(String::new, |(_, zone)| format!("zone-{zone}"))
+    }
+
     /// Every fault class that the plan tries.
     pub fn classes(&self) -> impl Iterator<Item = FaultClass> {
         self.faults.iter().map(|planned| planned.fault.class())

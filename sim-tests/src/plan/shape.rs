@@ -130,6 +130,20 @@ impl Shape {
             .map(|(region, number)| (NodeId(number), region))
     }
 
+    /// The region and the availability zone of a node of the start. The nodes of a region take turns among three zones.
+    #[must_use]
+    pub fn zone_of(&self, node: NodeId) -> Option<(usize, usize)> {
+        let (_, region) = self.placed().find(|(placed, _)| *placed == node)?;
+        Some((region, self.placed().filter(|(placed, of)| *of == region && *placed < node).count() % 3))
+    }
+
+    /// A node and all others of its availability zone.
+    #[must_use]
+    pub fn zone_mates(&self, node: NodeId) -> Vec<NodeId> {
+        let zone = self.zone_of(node);
+        self.placed().map(|(placed, _)| placed).filter(|placed| self.zone_of(*placed) == zone).collect()
+    }
+
     /// `replication.release_after_ms`: longer than a healthy node takes until all that it holds is on its disk.
     #[must_use]
     pub fn release_after_ms(&self) -> u64 {

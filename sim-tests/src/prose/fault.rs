@@ -88,6 +88,13 @@ fn disk_or_members(fault: &Fault, names: &Names) -> String {
             format!("a node with another cluster key wants to join {}", names.region(*region))
         }
         Fault::NodesMoved { nodes } => format!("{} come back at other addresses", names.nodes(nodes)),
+        Fault::ZoneLoss { node: id } => format!("the availability zone of {} loses power", node(id)),
+        Fault::OldSnapshot { node: id } => {
+            format!("{} starts again from an old snapshot of its whole disk", node(id))
+        }
+        Fault::Restore { region } => {
+            format!("a backup is made in {}, and restored later", names.region(*region))
+        }
         Fault::RollingRestart => "every node is restarted, one after the other".to_owned(),
         Fault::Overload { region } => {
             format!("{} gets calls at many times the usual rate", names.region(*region))

@@ -10,6 +10,7 @@ pub(super) fn target(fault: &Fault, names: &Names) -> String {
     match fault {
         Fault::RegionCut { region, .. }
         | Fault::RegionPowerLoss { region }
+        | Fault::Restore { region }
         | Fault::RegionLost { region }
         | Fault::AddNode { region }
         | Fault::Overload { region } => names.region(*region),

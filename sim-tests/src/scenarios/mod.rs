@@ -11,6 +11,7 @@ mod disk_full;
 mod drained_and_back;
 mod found;
 mod founder_loses_its_disk;
+mod hundred_nodes;
 mod late_save;
 mod login_after_rotation;
 mod login_against_logout;
@@ -32,6 +33,7 @@ mod region_lost;
 mod restarts_behind_a_repair;
 mod restarts_with_a_slow_clock;
 mod retired_behind_a_cut;
+mod returning_node;
 mod rolling_restart;
 mod story;
 mod swizzle_clog;
@@ -39,6 +41,7 @@ mod too_many_logins;
 mod use_behind_a_cut;
 mod waits_for_a_transfer;
 mod wrong_key;
+mod zone_lost;
 
 pub use found::{FOUND, Found};
 
@@ -127,6 +130,9 @@ pub const SCENES: &[Scenario] = &[
     wrong_key::SCENARIO,
     most_nodes_move::SCENARIO,
     all_nodes_move::SCENARIO,
+    returning_node::SCENARIO,
+    zone_lost::SCENARIO,
+    hundred_nodes::SCENARIO,
 ];
 
 /// All scenarios: the scenes that were thought of, then past failures.

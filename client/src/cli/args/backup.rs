@@ -9,12 +9,12 @@ use super::namespace::CopyArgs;
 /// Arguments of `backup`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Examples:
-  sojourn namespace key -o export.key
+Example:
   sojourn backup /var/backups/sojourn --key-file export.key
 
 Each run adds a directory that is named after the time (UTC), with one encrypted file for each
-namespace and a manifest. Old backups are left alone. A restore also needs the cluster key.")]
+namespace and a manifest. Old backups are left alone. `sojourn namespace key` creates the key file.
+A restore also needs the cluster key.")]
 pub(crate) struct BackupArgs {
     /// The directory of all backups; it is created if necessary.
     #[arg(value_name = "DIR")]

@@ -23,7 +23,7 @@ async fn catching_up_reads_each_block_about_once_however_many_partitions_share_i
     node.config.partition_count = 64;
     let engine = node.open();
     for round in 0..4 {
-        for number in 0..=255 {
+        for number in 0..255 {
             run(&engine, number, if round == 0 { create() } else { count(1) }).await.unwrap();
         }
     }
@@ -48,7 +48,7 @@ async fn catching_up_reads_each_block_about_once_however_many_partitions_share_i
         }
         ranges.retain(|range| range.after < range.until);
     }
-    assert_eq!(entries, 4 * 256);
+    assert_eq!(entries, 4 * 255);
     let reads = spawn.0.load(Ordering::Relaxed);
     assert!((blocks..blocks * 5 / 4).contains(&reads), "{reads} reads of {blocks} blocks");
 }

@@ -124,9 +124,8 @@ async fn poison_leaves_no_hole_and_is_never_passed_on() {
     assert_eq!(to.wait_for(&key(1), &all, Duration::ZERO).await, Err(NotYet), "it is not held");
     assert_eq!(to.vector(Partition(0)).get(&from.origin()), 1, "peers are told of it");
     assert_eq!(wanted.next().await, [key(1)], "the full state is asked for");
-    assert_eq!(to.entries_after(Partition(0), from.origin(), 0, 9_000).await.unwrap().len(), 1);
-    let beyond = to.entries_after(Partition(0), from.origin(), 1, 9_000).await.unwrap();
-    assert_eq!(beyond.iter().map(|entry| entry.seq).collect::<Vec<_>>(), [3]);
+    let logged = to.entries_after(Partition(0), from.origin(), 0, 9_000).await.unwrap();
+    assert_eq!(logged.iter().map(|entry| entry.seq).collect::<Vec<_>>(), [1, 3]);
     // Remembered over a restart, so that a sound copy is still taken.
     to.shutdown().await;
     let to = two.crash(to);

@@ -187,6 +187,6 @@ mod tests {
         assert_eq!(book.iter().count(), 1, "the membership knows it");
         book.hear(PEER, at("a:1", 3));
         book.hear_unnumbered(PEER, "b:1");
-        assert_eq!(book.announcements[&PEER], at("b:1", 4));
+        assert_eq!(book.announcements[&PEER], Announcement { supports_zones: false, ..at("b:1", 4) });
     }
 }

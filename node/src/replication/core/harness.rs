@@ -383,7 +383,9 @@ impl Net {
 
     pub(super) fn event(&mut self, at: u16, event: Event) {
         let node = self.nodes.get_mut(&at).unwrap();
-        let effects = node.core.handle(event, at_wall(self.now), &node.log, &mut node.rng);
+        let mut effects = node.core.handle(event, at_wall(self.now), &node.log, &mut node.rng);
+        // The core may use a link until it is told that the link has closed.
+        effects.sort_by_key(|effect| matches!(effect, Effect::Close { .. }));
         for effect in effects {
             self.carry_out(at, effect);
         }

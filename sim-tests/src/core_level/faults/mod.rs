@@ -148,6 +148,11 @@ impl World {
                 let nodes = self.up_in(usize::from(region));
                 self.lose_power(number, nodes, false);
             }
+            Fault::ZoneLoss { node } => {
+                let mut nodes = self.plan.shape.zone_mates(node);
+                nodes.retain(|node| self.machine(*node).is_some_and(|machine| machine.is_up()));
+                self.lose_power(number, nodes, false);
+            }
             Fault::Pause { node } => self.pause(node),
             Fault::ClockDrift { node, ppm } => self.turn_clock(number, node, |clock| clock.drift(ppm)),
             Fault::ClockStep { node, by_ms } => self.turn_clock(number, node, |clock| clock.step(by_ms)),
@@ -175,6 +180,9 @@ impl World {
                 for node in down {
                     self.start_if_down(node);
                 }
+            }
+            Fault::ZoneLoss { node } => {
+                self.plan.shape.zone_mates(node).into_iter().for_each(|node| self.start_if_down(node));
             }
             Fault::Pause { node } => {
                 if self.machine(node).is_some_and(|machine| !machine.deferred.is_empty()) {

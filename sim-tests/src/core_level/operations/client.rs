@@ -178,5 +178,5 @@ fn level(operation: &PlannedOperation) -> replication::Consistency {
 /// Names writes that nobody made: of nodes that are there, and of one that is not.
 fn forged(number: usize) -> VersionVector {
     let replica = if number.is_multiple_of(2) { ReplicaId(1) } else { ReplicaId(60_000) };
-    crdts::Dot::new(Origin { replica, incarnation: 1 }, 1 << 40).into()
+    crdts::Dot::new(Origin { replica, incarnation: u32::MAX }, 1 << 40).into()
 }

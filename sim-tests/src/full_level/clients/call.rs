@@ -183,10 +183,10 @@ macro_rules! writes {
 
 writes!(CreateCall, UpdateCall, TouchCall, RotateCall, RevokeCall, EndAllSessionsCall, EndNamespaceCall);
 
-/// A token that names writes nobody has made: so many of replica 1's first start.
+/// A token that names writes nobody has made: those of a start of replica 1 that is yet to come, and so is not retired.
 pub(super) fn forged(partition: u16) -> CausalToken {
     let mut bytes = vec![1];
-    for mut value in [u64::from(partition), 1, 1, 1, 1 << 40] {
+    for mut value in [u64::from(partition), 1, 1, u32::MAX.into(), 1 << 40] {
         while value >= 0x80 {
             bytes.push((value & 0x7f) as u8 | 0x80);
             value >>= 7;

@@ -1,6 +1,7 @@
 //! The plan's clients: tasks on one host in each region.
 
 mod answer;
+mod backup;
 mod browsers;
 mod call;
 mod load;
@@ -28,7 +29,7 @@ use super::node::SimNode;
 use crate::clients::may_send_elsewhere;
 use crate::env::{SimNetwork, Wire};
 use crate::plan::{
-    Action, Consistency, Durability, NodeId, Plan, PlannedOperation, SessionId, Shows, Token,
+    Action, Consistency, Durability, FaultClass, NodeId, Plan, PlannedOperation, SessionId, Shows, Token,
     has_redis_workload,
 };
 use crate::record::{Answer, Happening, IdName, Tale};
@@ -84,6 +85,9 @@ impl Clients {
         tokio::spawn(load::make(self.clone()));
         tokio::spawn(watcher::follow(self.clone()));
         tokio::spawn(stranger::intrude(Self { tls: self.stranger.clone(), ..self.clone() }));
+        if self.plan.faults.iter().any(|planned| planned.fault.class() == FaultClass::Restore) {
+            tokio::spawn(backup::operate(self.clone()));
+        }
         if shape.redis_browsers > 0 {
             tokio::spawn(browsers::play(self.clone()));
         }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::super::node::SimNode;
 use super::super::world::World;
-use super::{disk, drain, fencing, membership, moving, network, power};
+use super::{disk, drain, fencing, membership, moving, network, power, restore};
 use crate::plan::{Fault, NodeId};
 use crate::run::RunError;
 
@@ -64,6 +64,7 @@ pub(super) fn begin(world: &mut World, number: usize, fault: &Fault) -> Result<B
         | Fault::Overload { .. } => network::begin(world, number, fault),
         Fault::PowerLoss { .. }
         | Fault::RegionPowerLoss { .. }
+        | Fault::ZoneLoss { .. }
         | Fault::Pause { .. }
         | Fault::LongOutage { .. }
         | Fault::ClockDrift { .. }
@@ -75,6 +76,7 @@ pub(super) fn begin(world: &mut World, number: usize, fault: &Fault) -> Result<B
         | Fault::DiskError { .. }
         | Fault::SlowDisk { .. }
         | Fault::BitFlip { .. }
+        | Fault::OldSnapshot { .. }
         | Fault::BackupRestored { .. } => disk::begin(world, number, fault),
         Fault::RegionLost { .. }
         | Fault::AddNode { .. }
@@ -85,6 +87,7 @@ pub(super) fn begin(world: &mut World, number: usize, fault: &Fault) -> Result<B
         | Fault::WipedNode { .. }
         | Fault::ClonedDisk { .. }
         | Fault::WrongKey { .. } => fencing::begin(world, number, fault)?,
+        Fault::Restore { region } => restore::begin(world, usize::from(*region)),
         Fault::NodesMoved { nodes } => moving::begin(world, nodes),
         Fault::Duplicate { .. } | Fault::Reorder { .. } | Fault::Poison { .. } => None,
     })

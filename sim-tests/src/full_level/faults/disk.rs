@@ -30,7 +30,8 @@ pub(super) fn begin(world: &mut World, number: usize, fault: &Fault) -> Begun {
             }))
         }
         Fault::BitFlip { node } => flip(world, number, *node),
-        Fault::BackupRestored { node } => restore(world, number, *node),
+        Fault::BackupRestored { node } => restore(world, number, *node, Some(Tree::Raft)),
+        Fault::OldSnapshot { node } => restore(world, number, *node, None),
         _ => None,
     }
 }
@@ -69,7 +70,8 @@ fn flip(world: &mut World, number: usize, node: NodeId) -> Begun {
     acting
 }
 
-fn restore(world: &mut World, number: usize, node: NodeId) -> Begun {
+/// Starts a node from a copy of its disk, except for the tree that is `kept`.
+fn restore(world: &mut World, number: usize, node: NodeId, kept: Option<Tree>) -> Begun {
     let node = world.claim(node)?;
     let backup = node.disk.lock().copy();
     let is_restored = Rc::new(Cell::new(false));
@@ -79,8 +81,8 @@ fn restore(world: &mut World, number: usize, node: NodeId) -> Begun {
         end: move |world: &mut World| {
             world.cut_power(&node, Crash::Clean);
             is_restored.set(node.disk.lock().bytes() != backup.bytes());
-            // A vote that is taken back, or an entry, would break what Raft rests on.
-            let restored = backup.copy_with(Tree::Raft, &node.disk.lock());
+            let restored =
+                kept.map_or_else(|| backup.copy(), |tree| backup.copy_with(tree, &node.disk.lock()));
             *node.disk.lock() = restored;
             let lost = LostDisk::SinceBackup { fault: number };
             world.tale.tell(Happening::DiskLost { node: node.id, lost });

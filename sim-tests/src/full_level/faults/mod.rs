@@ -8,6 +8,7 @@ mod membership;
 mod moving;
 mod network;
 mod power;
+mod restore;
 
 use std::collections::VecDeque;
 

@@ -33,6 +33,11 @@ pub(super) fn begin(world: &mut World, number: usize, fault: &Fault) -> Begun {
             let claimed: Vec<_> = of_region.iter().filter_map(|node| world.claim(node.id)).collect();
             if claimed.is_empty() { None } else { off(world, claimed, Crash::Clean) }
         }
+        Fault::ZoneLoss { node } => {
+            let zone = world.plan.shape.zone_mates(*node);
+            let claimed: Vec<_> = zone.into_iter().filter_map(|node| world.claim(node)).collect();
+            if claimed.is_empty() { None } else { off(world, claimed, Crash::Clean) }
+        }
         Fault::Pause { node } => pause(world, number, *node),
         Fault::ClockDrift { node, ppm } => {
             let node = world.node(*node)?;

@@ -55,8 +55,8 @@ fn isolation(dice: &mut Dice, fault: &Fault, at_ms: u64, lasts_ms: u64) -> Optio
 
 fn is_rare(class: FaultClass) -> bool {
     use FaultClass::{
-        BackupRestored, ClonedDisk, NodesMoved, Overload, RegionLost, RemoveNode, RemovedNodeReturns,
-        ReplaceNode, RetireNode, RollingRestart, WipedNode, WrongKey,
+        BackupRestored, ClonedDisk, NodesMoved, OldSnapshot, Overload, RegionLost, RemoveNode,
+        RemovedNodeReturns, ReplaceNode, RetireNode, RollingRestart, WipedNode, WrongKey,
     };
     matches!(
         class,
@@ -72,6 +72,7 @@ fn is_rare(class: FaultClass) -> bool {
             | Overload
             | WrongKey
             | NodesMoved
+            | OldSnapshot
     )
 }
 
@@ -120,6 +121,7 @@ struct Limits {
     rolling_restarts: u32,
     wrong_keys: u32,
     moves: u32,
+    restores: u32,
 }
 
 impl Limits {
@@ -127,7 +129,7 @@ impl Limits {
         // A minority, but at least one: regions of two nodes are otherwise never tried.
         let disks = shape.regions.iter().map(|region| (region.nodes.saturating_sub(1) / 2).max(1));
         let disks = disks.collect();
-        Self { disks, upheavals: 1, additions: 2, rolling_restarts: 1, wrong_keys: 1, moves: 1 }
+        Self { disks, upheavals: 1, additions: 2, rolling_restarts: 1, wrong_keys: 1, moves: 1, restores: 1 }
     }
 
     fn allow(&mut self, fault: &Fault, shape: &Shape) -> bool {
@@ -136,6 +138,7 @@ impl Limits {
             Fault::AddNode { .. } => return take(&mut self.additions),
             Fault::RollingRestart => return take(&mut self.rolling_restarts),
             Fault::WrongKey { .. } => return take(&mut self.wrong_keys),
+            Fault::Restore { .. } => return take(&mut self.restores),
             Fault::NodesMoved { .. } => return take(&mut self.moves),
             Fault::RemoveNode { node }
             | Fault::RetireNode { node }
@@ -148,7 +151,10 @@ impl Limits {
                 node
             }
             // What a drained node has handed over leaves its disk.
-            Fault::BackupRestored { node } | Fault::ClonedDisk { node } | Fault::DrainNode { node } => node,
+            Fault::BackupRestored { node }
+            | Fault::OldSnapshot { node }
+            | Fault::ClonedDisk { node }
+            | Fault::DrainNode { node } => node,
             _ => return true,
         };
         let region = shape.placed().find(|(placed, _)| placed == node).map(|(_, region)| region);

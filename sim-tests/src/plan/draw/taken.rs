@@ -48,6 +48,7 @@ fn nodes(fault: &Fault, shape: &Shape) -> Vec<NodeId> {
             let placed = shape.placed().filter(|(_, of)| *of == usize::from(*region));
             placed.map(|(node, _)| node).collect()
         }
+        Fault::ZoneLoss { node } => shape.zone_mates(*node),
         Fault::NodesMoved { nodes } => nodes.clone(),
         _ => fault.node().into_iter().collect(),
     }

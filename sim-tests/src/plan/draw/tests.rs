@@ -96,6 +96,7 @@ fn check_fault(fault: &Fault, nodes: u16, regions: u16) {
         | Fault::RegionLost { region }
         | Fault::AddNode { region }
         | Fault::WrongKey { region }
+        | Fault::Restore { region }
         | Fault::Overload { region } => assert!(*region < regions),
         Fault::NodesMoved { nodes } => assert!(!nodes.is_empty()),
         Fault::Partition { left, .. } => assert!(!left.is_empty() && left.len() < usize::from(nodes)),

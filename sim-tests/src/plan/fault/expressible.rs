@@ -7,6 +7,8 @@ use crate::plan::Level;
 const BEYOND_CORE: &[(FaultClass, &str)] = &[
     (FaultClass::WrongKey, "the service that asks a newcomer for its key is stood in for"),
     (FaultClass::NodesMoved, "Raft, which must find its members, is stood in for"),
+    (FaultClass::OldSnapshot, "Raft, whose log goes back, is stood in for"),
+    (FaultClass::Restore, "the export service is not part of it"),
 ];
 
 /// Fault classes that the full level cannot express, each with the reason.

@@ -56,6 +56,8 @@ macro_rules! one_node {
             | Fault::WipedNode { node }
             | Fault::ClonedDisk { node }
             | Fault::BackupRestored { node }
+            | Fault::ZoneLoss { node }
+            | Fault::OldSnapshot { node }
             | Fault::Poison { node } => Some(node),
             _ => None,
         }

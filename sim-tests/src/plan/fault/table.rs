@@ -254,7 +254,7 @@ faults! {
         node: NodeId = node("node"),
     };
     /// A node starts again from a copy of its disk made when the fault began. Raft's log
-    /// and vote stay as they are: Raft is not safe where a voter forgets.
+    /// and vote stay as they are.
     BackupRestored "backup_restored" "backup restored" {
         /// Which.
         node: NodeId = node("node"),
@@ -280,5 +280,20 @@ faults! {
     NodesMoved "nodes_moved" "nodes moved" {
         /// Which.
         nodes: Vec<NodeId> = nodes("nodes"),
+    };
+    /// All nodes of an availability zone lose power. A plan with this fault has three zones in each region.
+    ZoneLoss "zone_loss" "zone loss" {
+        /// One node of the zone.
+        node: NodeId = node("node"),
+    };
+    /// A node starts again from a snapshot of its whole disk, Raft's log and vote included, made when the fault began.
+    OldSnapshot "old_snapshot" "old snapshot" {
+        /// Which.
+        node: NodeId = node("node"),
+    };
+    /// A backup is made when the fault begins, and restored into the running cluster when it ends.
+    Restore "restore" "restore" {
+        /// Through the nodes of this region.
+        region: u16 = region(),
     };
 }

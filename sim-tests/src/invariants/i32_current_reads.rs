@@ -1,0 +1,70 @@
+//! I32: a ready node whose region is connected serves no session that was revoked in that region more than 5 s ago.
+
+use super::Invariant;
+use crate::oracle::{Call, Oracle};
+use crate::plan::{Action, Level, NodeId, SessionId};
+use crate::record::{Answer, Happening, Shown};
+
+/// The bound that docs/recovery.md states, in microseconds.
+const BOUND_US: u64 = 5_000_000;
+
+/// The serving node may have been down, paused or restored in any way. The region counts as connected if, for the length
+/// of the bound, no fault has disturbed its links and the node that acknowledged the revocation has run and still had it.
+/// Faulty clocks and disks are left out: they hold writes back by design.
+pub(crate) struct CurrentReads;
+
+impl Invariant for CurrentReads {
+    fn id(&self) -> &'static str {
+        "I32"
+    }
+
+    fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
+        match happening {
+            Happening::Answered {
+                operation,
+                again,
+                answer: Answer::Read { node, shown: Shown::Live(_) },
+            } => {
+                let Some(call) = oracle.call((*operation, *again)) else { return Ok(()) };
+                served(*node, call.planned.session, (call.invoked_us, at_us), oracle)
+            }
+            // At the core level a probe looks into the engine, which is no request.
+            Happening::Probed { node, session, shown: Shown::Live(_), .. }
+                if oracle.plan().level == Level::Full =>
+            {
+                served(*node, *session, (oracle.probed_us_min(at_us), at_us), oracle)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+fn served(
+    node: NodeId,
+    session: SessionId,
+    (asked_us, at_us): (u64, u64),
+    oracle: &Oracle,
+) -> Result<(), String> {
+    let nodes = oracle.nodes();
+    let from_us = asked_us.saturating_sub(BOUND_US);
+    let is_sound =
+        |node| !nodes.has_clock_trouble(node, 0, at_us) && !nodes.has_disk_trouble(node, from_us, at_us);
+    let binding = |call: &Call| {
+        let (by, acknowledged_us) = call.acknowledged().filter(|_| call.planned.action == Action::Revoke)?;
+        let binds = acknowledged_us < from_us
+            && nodes.region(by).is_some_and(|region| nodes.region(node) == Some(region))
+            && nodes.are_regions_connected(from_us, at_us)
+            && nodes.has_run_since(by, from_us)
+            && nodes.keeps(by, call.custody(), (call.invoked_us, acknowledged_us), at_us)
+            && is_sound(by)
+            && is_sound(node);
+        binds.then_some((by, acknowledged_us))
+    };
+    match oracle.calls(session).find_map(binding) {
+        Some((by, acknowledged_us)) => Err(format!(
+            "{node} serves {session}, whose revocation {by} of its region acknowledged {} ms earlier",
+            (asked_us - acknowledged_us) / 1_000
+        )),
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,33 @@
+//! I33: the loss of one of three availability zones takes the quorum from no partition.
+
+use super::Invariant;
+use crate::oracle::Oracle;
+use crate::plan::{Consistency, Fault};
+use crate::record::{Answer, Happening};
+
+/// Judged in plans in which nothing else goes wrong, since any other fault may take a second replica.
+pub(crate) struct Zones;
+
+impl Invariant for Zones {
+    fn id(&self) -> &'static str {
+        "I33"
+    }
+
+    fn check(&mut self, _: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String> {
+        let Happening::Answered { operation, again, answer: Answer::Partly { node } } = happening else {
+            return Ok(());
+        };
+        let plan = oracle.plan();
+        let has_three_zones =
+            |region: usize| plan.shape.regions.get(region).is_some_and(|region| region.nodes >= 3);
+        let is_judged = matches!(&plan.faults[..], [only] if matches!(only.fault, Fault::ZoneLoss { .. }))
+            && plan.shape.replicas_per_region >= 3
+            && oracle.nodes().region(*node).is_some_and(has_three_zones);
+        match oracle.call((*operation, *again)) {
+            Some(call) if is_judged && call.planned.consistency == Consistency::LocalQuorum => Err(format!(
+                "{node} found no quorum for operation {operation}, although only one zone is lost"
+            )),
+            _ => Ok(()),
+        }
+    }
+}
