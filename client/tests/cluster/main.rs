@@ -42,6 +42,7 @@ mod policies;
 mod principals;
 mod raw;
 mod receipts;
+mod recovery;
 mod regions;
 mod removed_certificate;
 mod rolling_restart;

@@ -11,6 +11,7 @@ use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use sojourn_proto::replication::v1::replication_service_client::ReplicationServiceClient;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
@@ -46,6 +47,7 @@ struct Lane<M: Method> {
     requests: mpsc::UnboundedSender<M::Request>,
     waiting: Mutex<Waiting<M::Response>>,
     room: Arc<Semaphore>,
+    closed: CancellationToken,
 }
 
 struct Waiting<R> {
@@ -64,6 +66,8 @@ enum LaneEnd {
 
 /// Stops waiting for a response when the caller does.
 struct Pending<'a, M: Method> {
+    shared: &'a Arc<Shared>,
+    to: ReplicaId,
     lane: &'a Lane<M>,
     id: u64,
     _room: OwnedSemaphorePermit,
@@ -71,7 +75,11 @@ struct Pending<'a, M: Method> {
 
 impl<M: Method> Drop for Pending<'_, M> {
     fn drop(&mut self) {
-        self.lane.waiting.lock().responses.remove(&self.id);
+        let is_unanswered = self.lane.waiting.lock().responses.remove(&self.id).is_some();
+        // The link has a connection of its own, so it may be up while this one is dead.
+        if is_unanswered {
+            self.shared.probe(self.to, self.shared.env.clock.monotonic());
+        }
     }
 }
 
@@ -99,7 +107,7 @@ impl<M: Method> Lanes<M> {
         let room = room.map_err(|_| ForwardError::Overloaded(to))?;
         let (sender, response) = oneshot::channel();
         let id = lane.waiting.lock().add(sender).ok_or(ForwardError::Unreachable(to))?;
-        let _pending = Pending { lane: &lane, id, _room: room };
+        let _pending = Pending { shared, to, lane: &lane, id, _room: room };
         M::set_id(&mut request, id);
         lane.requests.send(request).map_err(|_| ForwardError::Unreachable(to))?;
         match tokio::time::timeout(timeout, response).await {
@@ -115,6 +123,11 @@ impl<M: Method> Lanes<M> {
         }
     }
 
+    /// Ends the stream to a peer, so that the next request opens another.
+    pub(super) fn close(&self, to: ReplicaId) {
+        self.0.lock().get(&to).inspect(|lane| lane.closed.cancel());
+    }
+
     fn lane(&self, shared: &Arc<Shared>, to: ReplicaId) -> Result<Arc<Lane<M>>, ForwardError> {
         let mut open = self.0.lock();
         if let Some(lane) = open.get(&to) {
@@ -124,14 +137,13 @@ impl<M: Method> Lanes<M> {
         let (requests, queue) = mpsc::unbounded_channel();
         let room = Arc::new(Semaphore::new(shared.config.forward_bytes_max));
         let waiting = Mutex::new(Waiting { last_id: 0, responses: BTreeMap::new(), end: None });
-        let lane = Arc::new(Lane { requests, waiting, room });
+        let lane = Arc::new(Lane { requests, waiting, room, closed: shared.stopping.child_token() });
         open.insert(to, lane.clone());
         let lanes = self.0.clone();
         let running = lane.clone();
-        let stopping = shared.stopping.clone();
         shared.spawn("replication.forward", async move {
             let end = tokio::select! {
-                () = stopping.cancelled() => Ok(LaneEnd::Broken),
+                () = running.closed.cancelled() => Ok(LaneEnd::Broken),
                 end = running.run(client, queue) => end,
             };
             let end = end.unwrap_or_else(|status| {

@@ -123,9 +123,8 @@ impl Shared {
         let (inbound, first) = match opened.await {
             Ok(opened) => opened,
             Err(status) => {
-                // A connection whose packets a cut has swallowed may look open for long after the heal.
                 if status.code() == Code::DeadlineExceeded {
-                    self.channels.forget(&node.address, &expectation(node));
+                    self.forget_connection(node);
                 }
                 return status.into();
             }

@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::dial::expectation;
 use super::{Replication, Shared};
+use crate::membership::Node;
 use crate::replication::core::Event;
 use crate::replication::fetch::{FetchError, Wanted};
 use crate::replication::reach::SILENCE_MAX;
@@ -24,7 +25,7 @@ const RETRY_MIN: Duration = Duration::from_millis(10);
 
 /// A probe that has not succeeded yet.
 #[derive(Clone)]
-pub(super) struct Probe {
+pub(in crate::replication) struct Probe {
     /// Since when the peer owes a response.
     since: Duration,
     pub(super) has_failed: bool,
@@ -83,8 +84,15 @@ impl Shared {
         state.links.get(&peer).is_some_and(|link| link.probe.as_ref().is_none_or(|probe| !probe.has_failed))
     }
 
+    /// A connection from before a network partition can look open long after the heal, and so can its streams.
+    pub(super) fn forget_connection(&self, node: &Node) {
+        self.channels.forget(&node.address, &expectation(node));
+        self.forwards.close(node.replica);
+        self.key_lanes.close(node.replica);
+    }
+
     /// The running probe of a linked peer, or a new one.
-    pub(super) fn probe(self: &Arc<Self>, peer: ReplicaId, since: Duration) -> Option<Probe> {
+    pub(in crate::replication) fn probe(self: &Arc<Self>, peer: ReplicaId, since: Duration) -> Option<Probe> {
         let mut state = self.state.lock();
         let link = state.links.get_mut(&peer)?;
         if link.probe.is_none() {
@@ -105,9 +113,8 @@ impl Shared {
             if let Some(open) = self.state.lock().links.get_mut(&peer).filter(|open| open.id == link) {
                 open.probe.iter_mut().for_each(|probe| probe.has_failed = true);
             }
-            // A connection from before a network partition can look open long after the heal.
             if let (FetchError::Slow(_), Some(node)) = (error, self.member(peer)) {
-                self.channels.forget(&node.address, &expectation(&node));
+                self.forget_connection(&node);
             }
             tokio::time::sleep(retry).await;
             retry = (retry * 2).min(Duration::from_millis(self.config.reconnect_ms_max));

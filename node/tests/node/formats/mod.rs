@@ -7,6 +7,7 @@
 //! | 3 | 8045410 | killed |
 //! | 4 | 8045410, with a key of its own of 32 bytes 0x0d for the disk of format 3 | killed |
 //! | 5 | 17293d7, through its Redis port; see `redis_keys` | killed |
+//! | 6 | 39dc828 | killed |
 //!
 //! `data.tar.gz` is the data directory of the node eu-1 of `sojourn up --regions eu --nodes 1`, with a
 //! cluster key of 32 bytes 0x5a. `sessions.json` says what was made in it, and when.
@@ -74,6 +75,11 @@ async fn data_of_format_3_opens_whole() {
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_format_4_opens_whole() {
     opens_whole("format_4").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_of_format_6_opens_whole() {
+    opens_whole("format_6").await;
 }
 
 fn fixture(format: &str) -> PathBuf {

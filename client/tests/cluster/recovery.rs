@@ -1,0 +1,37 @@
+//! A node that returns serves no session that has ended meanwhile.
+
+use sojourn_proto::session::v1::GetRequest;
+use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
+use tonic::Code;
+
+use crate::harness::{Cluster, eventually};
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_reads_at_a_restarted_node_find_the_logouts_that_it_missed() {
+    let cluster = Cluster::up("eu", 3);
+    let eu = cluster.client("eu").await;
+    let create = |_| eu.create("shop").into_future();
+    let sessions = futures::future::try_join_all((0..200).map(create)).await.unwrap();
+    eventually("all replicas have the sessions", || async { cluster.digests_agree() }).await;
+    let node = SessionServiceClient::new(cluster.channel("eu").await);
+    cluster.command(&["node", "stop", "eu-1"]);
+    for session in &sessions {
+        eu.revoke("shop", &session.id, "logout").await.unwrap();
+    }
+
+    let read_all = async {
+        for session in sessions.iter().rev() {
+            let session_id = session.id.reveal().to_owned();
+            let request = GetRequest { namespace: "shop".into(), session_id, options: None };
+            eventually("the node rejects the session", || async {
+                let status = node.clone().get(request.clone()).await.expect_err("it was revoked");
+                status.code() == Code::FailedPrecondition
+            })
+            .await;
+        }
+    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| cluster.command(&["node", "restart", "eu-1"]));
+        tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(read_all));
+    });
+}
