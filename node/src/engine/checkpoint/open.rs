@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::incarnation::{advance_incarnation, latest_start};
 use super::rebuild::rebuild_metadata;
-use super::rollback::{DiskMark, Opened, check_not_outdated};
+use super::rollback::{DiskMark, Opened, take_stored_rollback};
 use super::stored_log::StoredLog;
 use crate::engine::clock::ClockGuard;
 use crate::engine::currency::CurrentUntil;
@@ -46,7 +46,7 @@ impl Engine {
         env: Environment,
     ) -> Result<Arc<Self>, EngineError> {
         config.validate()?;
-        check_not_outdated(&*store)?;
+        let rollback = take_stored_rollback(&*store)?;
         let earlier_incarnation = Incarnation::get(&*store)?.map_or(0, |earlier| earlier.0);
         let earlier_wall_ms = latest_start(&*store, env.clock.wall_ms())?;
         let incarnation = advance_incarnation(&*store, &env.rng)?;
@@ -60,6 +60,7 @@ impl Engine {
             opened: Opened::new(
                 DiskMark { incarnation: earlier_incarnation, synced_block: next },
                 is_outdated,
+                rollback,
             ),
             global_filter,
             log: Log::new(&config, blocks.clone(), next, hlc),

@@ -4,8 +4,8 @@ use tokio::sync::watch;
 
 use crate::engine::Engine;
 use crate::engine::error::EngineError;
-use crate::store::keys::{Incarnation, MetaValue, OutdatedSnapshot};
-use crate::store::{Batch, Store, StoreError};
+use crate::store::keys::{Incarnation, MetaKey, MetaValue, RestoredSnapshot, StoreKey};
+use crate::store::{Batch, Store, StoreError, Tree};
 
 /// How far a disk has come. Both numbers survive a power loss, so they go back only if the disk does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,8 +38,8 @@ pub(in crate::engine) struct Opened {
 }
 
 impl Opened {
-    pub(super) fn new(mark: DiskMark, is_outdated: bool) -> Self {
-        Self { mark, is_outdated, rollback: watch::Sender::new(None) }
+    pub(super) fn new(mark: DiskMark, is_outdated: bool, rollback: Option<Rollback>) -> Self {
+        Self { mark, is_outdated, rollback: watch::Sender::new(rollback) }
     }
 }
 
@@ -47,12 +47,20 @@ impl Opened {
 const OUTDATED: &str = "it was restored from a snapshot that is older than tombstones are kept, so it could bring back deleted \
     keys. Empty the data directory and run `sojourn node replace` with this node's name";
 
-/// Rejects a disk on which an earlier start has found [`Rollback::Outdated`].
-pub(super) fn check_not_outdated(store: &dyn Store) -> Result<(), StoreError> {
-    match OutdatedSnapshot::get(store)? {
-        Some(_) => Err(StoreError::Unusable { detail: OUTDATED.into() }),
-        None => Ok(()),
+/// What the previous start has left to do about a rollback. Peers know that start, so they report nothing any more.
+pub(super) fn take_stored_rollback(store: &dyn Store) -> Result<Option<Rollback>, StoreError> {
+    let Some(RestoredSnapshot { is_outdated }) = RestoredSnapshot::get(store)? else { return Ok(None) };
+    if is_outdated {
+        return Err(outdated());
     }
+    let mut batch = Batch::default();
+    batch.remove(Tree::Meta, MetaKey::RestoredSnapshot.encode());
+    store.apply(batch)?;
+    Ok(Some(Rollback::CatchUp))
+}
+
+fn outdated() -> StoreError {
+    StoreError::Unusable { detail: OUTDATED.into() }
 }
 
 impl Engine {
@@ -95,12 +103,14 @@ impl Engine {
         match rollback {
             Rollback::CatchUp => return Ok(()),
             Rollback::Restart { known_incarnation } => Incarnation(known_incarnation).put(&mut batch),
-            Rollback::Outdated => OutdatedSnapshot.put(&mut batch),
+            Rollback::Outdated => {}
         }
+        let is_outdated = rollback == Rollback::Outdated;
+        RestoredSnapshot { is_outdated }.put(&mut batch);
         let stored = self.shared.on_disk(move |shared| {
             shared.store.apply(batch)?;
             shared.store.sync()?;
-            check_not_outdated(&*shared.store)
+            if is_outdated { Err(outdated()) } else { Ok(()) }
         });
         stored.await
     }

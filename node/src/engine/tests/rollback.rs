@@ -23,7 +23,10 @@ async fn a_crash_is_no_rollback_but_a_lost_block_or_start_is() {
     let rollback = engine.rollbacks().borrow().unwrap();
     assert_eq!(rollback, Rollback::Restart { known_incarnation });
     engine.store_rollback(rollback).await.unwrap();
-    assert!(node.crash(engine).origin().incarnation > known_incarnation);
+    let engine = node.crash(engine);
+    assert!(engine.origin().incarnation > known_incarnation);
+    assert_eq!(*engine.rollbacks().borrow(), Some(Rollback::CatchUp), "so that it still abstains");
+    assert_eq!(*node.crash(engine).rollbacks().borrow(), None);
 }
 
 #[tokio::test(start_paused = true)]

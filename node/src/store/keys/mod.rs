@@ -94,8 +94,8 @@ pub enum MetaKey {
     Contacts = 11,
     /// [`WrappedKeys`].
     WrappedKeys = 12,
-    /// [`OutdatedSnapshot`].
-    OutdatedSnapshot = 13,
+    /// [`RestoredSnapshot`].
+    RestoredSnapshot = 13,
 }
 
 impl StoreKey for MetaKey {
@@ -120,7 +120,7 @@ impl StoreKey for MetaKey {
             K::SealFingerprint,
             K::Contacts,
             K::WrappedKeys,
-            K::OutdatedSnapshot,
+            K::RestoredSnapshot,
         ];
         known.into_iter().find(|key| bytes == [*key as u8]).ok_or_else(|| no_key(Self::TREE))
     }
@@ -329,9 +329,12 @@ pub struct Incarnation(pub u32);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LatestStart(pub u64);
 
-/// Marks a store that was restored from a snapshot too old to be used.
+/// Tells the next start that the store was restored from an old snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OutdatedSnapshot;
+pub struct RestoredSnapshot {
+    /// It is too old to be used.
+    pub is_outdated: bool,
+}
 
 /// The cluster that this store belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -391,7 +394,9 @@ meta_value!(Incarnation, Incarnation, |it| it.0.to_be_bytes().to_vec(), |bytes| 
 meta_value!(LatestStart, LatestStart, |it| it.0.to_be_bytes().to_vec(), |bytes| {
     Some(Self(u64::from_be_bytes(bytes.try_into().ok()?)))
 });
-meta_value!(OutdatedSnapshot, OutdatedSnapshot, |_it| Vec::new(), |bytes| bytes.is_empty().then_some(Self));
+meta_value!(RestoredSnapshot, RestoredSnapshot, |it| vec![it.is_outdated.into()], |bytes| {
+    Some(Self { is_outdated: <[u8; 1]>::try_from(bytes).ok()? != [0] })
+});
 meta_value!(ClusterId, ClusterId, |it| it.0.clone().into_bytes(), |bytes| {
     Some(Self(String::from_utf8(bytes.to_vec()).ok()?))
 });
