@@ -43,6 +43,7 @@ async fn sessions_feeds_and_backups_need_no_operate_role() {
         &["explain", "shop", id.reveal()],
         &["namespace", "key", "-o", &path("key")],
         &["namespace", "export", "shop", "-o", &path("export"), "--key-file", &path("key")],
+        &["backup", &path("backups"), "--key-file", &path("key")],
     ] {
         let output = run(arguments);
         assert!(output.status.success(), "{arguments:?}: {output:?}");

@@ -180,6 +180,7 @@ impl ClusterService for Cluster {
             writes_total: handler.coordinator.counters.writes(),
             replays_total: handler.coordinator.counters.replays(),
             cpu_us_total: handler.coordinator.env.clock.cpu_us(),
+            gossip_sent_bytes_total: handler.replication.sent_bytes().gossip(),
             wan_sent_bytes_total: handler.replication.wan_sent_bytes_total(),
             exported_records_total: handler.coordinator.counters.exported(),
             imported_records_total: handler.coordinator.counters.imported(),

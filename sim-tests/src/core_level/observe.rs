@@ -87,6 +87,7 @@ impl World {
             clock_offset_ms: machine.clock.offset_ms(),
             membership: (membership.epoch, self.observer.hash_of(node, &membership)),
             is_rebalancing: membership.layout.next.is_some(),
+            ..Sample::default()
         };
         if let Some(run) = self.machine(node).and_then(|machine| machine.run.as_mut()) {
             run.buffered_bytes_max = 0;

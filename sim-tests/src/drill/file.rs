@@ -139,7 +139,7 @@ impl File {
             let said = format!("region {:?}", region.name);
             check(!region.name.is_empty(), "a region's name is empty")?;
             check(!names[..index].contains(&region.name.as_str()), &format!("{said} is there twice"))?;
-            check((1..=16).contains(&region.nodes), &format!("{said}: `nodes` must be from 1 to 16"))?;
+            check((1..=32).contains(&region.nodes), &format!("{said}: `nodes` must be from 1 to 32"))?;
         }
         check((1_000..=86_400_000).contains(&self.lasts.0), "`lasts` must be from 1s to 24h")?;
         check(self.converges_within.0 > 0, "`converges_within` must be positive")?;

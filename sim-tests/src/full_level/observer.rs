@@ -122,6 +122,8 @@ fn sample(
         clock_offset_ms: node.clock.offset_ms(),
         membership: (members.epoch, hasher.finish()),
         is_rebalancing: status.next_layout_version != 0,
+        gossip_bytes: Some(status.gossip_sent_bytes_total),
+        links: status.peers.iter().filter(|peer| peer.connected).count(),
     }
 }
 

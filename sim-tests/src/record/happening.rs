@@ -172,6 +172,10 @@ pub struct Sample {
     pub membership: (u64, u64),
     /// A layout is waiting for its new replicas.
     pub is_rebalancing: bool,
+    /// Gossip sent since its start, in bytes. Only the full level encodes messages.
+    pub gossip_bytes: Option<u64>,
+    /// Peers that it has a link to, likewise.
+    pub links: usize,
 }
 
 /// As of when a node knows of a region's writes, as it says.

@@ -141,7 +141,7 @@ pub(crate) enum Part {
     /// Catch-up, repair among `--sessions`, `--restarts` restarts, logouts in a write burst, and many logins of one user.
     /// Only if it is named: it takes minutes.
     Recovery,
-    /// Gossip, connections and memory of an idle node in clusters of 3 to 100 nodes. Only if it is named.
+    /// Gossip, connections and memory of an idle node in clusters of 3 to 25 nodes. Only if it is named.
     Scale,
     /// Bytes between regions for one changed field.
     Bytes,

@@ -29,13 +29,13 @@ pub(crate) async fn backup(place: &Place, args: BackupArgs, output: &Output) -> 
     let partial = tempfile::Builder::new().prefix(".partial-").tempdir_in(&args.dir).map_err(unwritable)?;
 
     let began_at_ms = host::unix_ms();
-    let members = client.members().await?;
-    let logouts_until_ms = logouts_until_ms(&client, &members.members, began_at_ms).await;
+    // Unlike the list of members, the layout needs no role that can also remove nodes.
+    let logouts_until_ms = logouts_until_ms(&client, &client.layout().await?.nodes, began_at_ms).await;
     let mut files = Vec::new();
     for namespace in client.namespaces_with_tombstones().await?.into_keys() {
         files.extend(export_checked(&client, namespace, partial.path(), &key, output).await?);
     }
-    let (cluster_id, finished_at_ms) = (members.cluster_id, host::unix_ms());
+    let (cluster_id, finished_at_ms) = (place.state().await?.cluster_id, host::unix_ms());
     let manifest = Manifest { cluster_id, began_at_ms, finished_at_ms, logouts_until_ms, files };
     manifest.write(partial.path(), &key)?;
 
@@ -106,7 +106,7 @@ fn report(manifest: &Manifest, dir: &Path, output: &Output) {
             Some(until_ms) => output
                 .note(format!("it may lack the writes and logouts of {region} since {}", moment(*until_ms))),
             None => output.note(format!(
-                "it may lack writes and logouts of {region}, which the nodes have not heard from"
+                "it may lack recent writes and logouts of {region}: no node has reported its lag, which takes the role `operate`"
             )),
         }
     }

@@ -2,6 +2,7 @@
 
 mod calls;
 mod converge;
+mod gossip;
 
 use std::collections::BTreeMap;
 
@@ -22,6 +23,8 @@ pub struct Verdict {
     /// Runs that held as far as they went, and ended before the comparison.
     held_back: u64,
     failures: Vec<(u64, String)>,
+    /// Of the first run that has reported it.
+    gossip: Option<String>,
     /// By region: calls while all was well, and while something was wrong.
     calls: BTreeMap<usize, (Calls, Calls)>,
 }
@@ -42,6 +45,7 @@ impl Verdict {
             })
             .count() as u64;
         self.converged_ms_max = self.converged_ms_max.max(converge::took_ms(&outcome.timeline));
+        self.gossip = self.gossip.take().or_else(|| gossip::describe(&outcome.timeline));
         self.held_back += u64::from(outcome.is_held_back && outcome.violation.is_none());
         self.failures.extend(Failing::shown_by(plan, outcome).map(|failing| (plan.seed, failing.detail)));
         calls::count(plan, &outcome.timeline, &mut self.calls);
@@ -76,6 +80,7 @@ impl Verdict {
                 .map(|runs| format!("But {runs}, so whether replicas agree there nobody has seen.")),
         );
         lines.push(self.converged(plan));
+        lines.extend(self.gossip.clone());
         lines.push(String::new());
         lines.extend(calls::table(&self.calls, &names));
         lines

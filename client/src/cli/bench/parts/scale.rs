@@ -10,14 +10,14 @@ use crate::cli::bench::sessions::{self, Content, Users};
 use crate::cli::error::CliError;
 
 const REGIONS: [&str; 5] = ["eu", "us", "ap", "sa", "af"];
-/// Regions, and nodes in each.
-const SIZES: [(usize, u16); 5] = [(1, 3), (3, 3), (5, 5), (5, 10), (5, 20)];
+/// Regions, and nodes in each. More processes overload a small machine; the simulator runs larger clusters.
+const SIZES: [(usize, u16); 3] = [(1, 3), (3, 3), (5, 5)];
 /// Written in each region, so that each partition's version vector has entries of all regions.
 const SESSIONS: usize = 1_000;
 
 pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) {
     for (regions, nodes) in SIZES {
-        let name = format!("{} nodes in {regions} regions", regions * usize::from(nodes));
+        let name = format!("{} nodes", regions * usize::from(nodes));
         let args = BenchArgs { nodes, ..args.clone() };
         report
             .part(progress, &name, async |report| measure(&args, &REGIONS[..regions], &name, report).await)

@@ -64,7 +64,7 @@ async fn lag(nodes: &[Node], id: &SessionId) -> Result<Duration, CliError> {
     let Some((first, others)) = nodes.split_first() else { return Ok(Duration::ZERO) };
     first
         .clone()
-        .revoke(RevokeRequest { namespace, session_id, ..RevokeRequest::default() })
+        .revoke(RevokeRequest { namespace, session_id, reason: "logout".into(), ..RevokeRequest::default() })
         .await
         .map_err(failed)?;
     let acknowledged = host::now();

@@ -1,0 +1,26 @@
+//! What the nodes spend on keeping in touch.
+
+use std::collections::BTreeMap;
+
+use crate::record::{Happening, Phase};
+
+/// The mean of all nodes between their last two samples before the heal. None at the core level.
+pub(super) fn describe(timeline: &[(u64, Happening)]) -> Option<String> {
+    let mut samples: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (at_us, happening) in
+        timeline.iter().take_while(|(_, happening)| *happening != Happening::Phase(Phase::Heal))
+    {
+        if let Happening::Sampled { node, sample } = happening {
+            samples.entry(node).or_default().push((*at_us, sample.gossip_bytes?, sample.links));
+        }
+    }
+    let last = |samples: &Vec<(u64, u64, usize)>| {
+        let [(from_us, before, _), (until_us, after, links)] = samples.last_chunk()?;
+        Some((after.checked_sub(*before)? as f64 * 1e3 / (until_us - from_us) as f64, *links as f64))
+    };
+    let (rates, links): (Vec<f64>, Vec<f64>) = samples.values().filter_map(last).unzip();
+    let mean = |values: &[f64]| values.iter().sum::<f64>() / values.len() as f64;
+    (!rates.is_empty()).then(|| {
+        format!("At the end, a node sent {:.2} KB/s of gossip over {:.0} links.", mean(&rates), mean(&links))
+    })
+}
