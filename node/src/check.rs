@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::access::Grants;
-use crate::config::Config;
-use crate::env::Environment;
-use crate::membership::{MembershipError, keys_at};
+use sojourn_base::env::Environment;
+use sojourn_base::security::{ClusterKey, NodeTls};
+use sojourn_base::transport::TlsChannels;
+use sojourn_config::Config;
+use sojourn_membership::{MembershipError, keys_at};
+use sojourn_service::access::Grants;
+
 use crate::run::RunError;
-use crate::security::{ClusterKey, NodeTls};
-use crate::transport::TlsChannels;
 
 /// How long a seed may take to answer.
 const ANSWER_MAX: Duration = Duration::from_secs(2);

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::{CommandFactory, Parser};
+use sojourn_base::env::Environment;
+use sojourn_base::security::ClusterKey;
+use sojourn_base::telemetry::{Logs, cores, record_bytes, record_bytes_within};
+use sojourn_config::Config;
+use sojourn_model::tokens::Tokens;
+use sojourn_storage::store::{SealedStore, SledStore, Store, claim_format};
 use tokio::runtime::Runtime;
 use tokio::sync::Notify;
 
-use crate::config::Config;
 use crate::console;
-use crate::env::Environment;
 use crate::recover::recover_majority;
 use crate::run::{Process, RunError, run_in};
-use crate::security::ClusterKey;
-use crate::store::{SealedStore, SledStore, Store, claim_format};
-use crate::telemetry::{Logs, cores, record_bytes, record_bytes_within};
-use crate::tokens::Tokens;
 use crate::{check, disk_watch, http_server, open_files, probes, supervisor, token_endpoints};
 
 /// The Sojourn server. Runs one node of a cluster.

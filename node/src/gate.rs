@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-
-use crate::access::Access;
-use crate::membership::MembershipWatch;
-use crate::security::PeerIdentity;
-use crate::status::Failure;
-use crate::transport::{Account, Admission, ClientBuffers};
+use sojourn_base::security::PeerIdentity;
+use sojourn_base::status::Failure;
+use sojourn_base::transport::{Account, Admission, ClientBuffers};
+use sojourn_membership::MembershipWatch;
+use sojourn_service::access::Access;
 
 /// What a gRPC connection may buffer without charge: the usual streams of the client library.
 const FREE_BYTES: usize = 1 << 20;

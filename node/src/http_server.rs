@@ -12,11 +12,10 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
+use sojourn_base::env::{Connection, Spawn};
+use sojourn_base::transport::{EvictingSlots, Slot};
 use tokio::net::TcpListener;
 use tower::ServiceExt;
-
-use crate::env::{Connection, Spawn};
-use crate::transport::{EvictingSlots, Slot};
 
 /// How long a connection may take to send the headers of its next request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,61 +1,47 @@
-//! The Sojourn server: sessions that every region reads and writes locally, as
-//! CRDTs that meet again without losing a field.
+//! The Sojourn server: assembles a node from the server crates, and runs it as the `sojournd` process.
 //!
-//! ARCHITECTURE.md at the top of the repository is the map of these modules.
+//! This crate contains the wiring ([`run`]), the process around it ([`daemon`], [`recover`]) and the web [`console`].
+//! It also re-exports the modules of the crates below it, so that the simulator and other embedders need only one
+//! dependency. `ARCHITECTURE.md` in the repository shows how the crates fit together.
+//!
+//! # Invariants
+//! - [`run`] receives its clock, randomness, network and store from the caller, so the simulator runs the same code
+//!   as `sojournd`.
+//! - The re-exported paths are also the node's log targets.
+//!
+//! Start with `run.rs`.
 
-/// True if a planted fault is active.
-#[cfg(feature = "planted-bugs")]
-macro_rules! planted {
-    ($plant:ident) => {
-        crate::planted::is_active(crate::planted::Plant::$plant)
-    };
-}
-
-/// Without the feature `planted-bugs` no fault is there, and nothing is left of this.
-#[cfg(not(feature = "planted-bugs"))]
-macro_rules! planted {
-    ($plant:ident) => {
-        false
-    };
-}
-
-pub mod access;
-pub mod api;
-pub mod audit;
 mod check;
-pub mod config;
-mod config_error;
 pub mod console;
-pub mod coordinator;
 pub mod daemon;
-pub mod directory;
 mod disk_watch;
-pub mod engine;
-pub mod env;
-pub mod feed;
 mod gate;
 mod http_server;
-pub mod membership;
 mod old_snapshot;
 mod open_files;
-pub mod placement;
-#[cfg(feature = "planted-bugs")]
-pub mod planted;
 mod probes;
 mod readiness;
 pub mod recover;
-pub mod redis;
 mod reload;
-pub mod replication;
 pub mod run;
-pub mod security;
-pub mod service;
-pub mod session;
-pub mod status;
-pub mod store;
 mod supervisor;
-pub mod telemetry;
 mod token_endpoints;
-pub mod tokens;
-mod toml_file;
-pub mod transport;
+
+pub use sojourn_base::{env, security, status, telemetry, transport};
+pub use sojourn_config as config;
+pub use sojourn_grpc as api;
+pub use sojourn_membership as membership;
+#[cfg(feature = "planted-bugs")]
+pub use sojourn_model::injected_bugs;
+pub use sojourn_model::{directory, feed, placement, session, tokens};
+pub use sojourn_redis as redis;
+pub use sojourn_replication as replication;
+pub use sojourn_service::{access, audit, coordinator, service};
+pub use sojourn_storage::{engine, store};
+
+/// The former name of [`injected_bugs`].
+#[cfg(feature = "planted-bugs")]
+#[deprecated(note = "renamed to `injected_bugs`")]
+pub mod planted {
+    pub use sojourn_model::injected_bugs::{InjectedBug as Plant, activate, is_active};
+}

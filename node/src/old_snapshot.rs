@@ -1,7 +1,8 @@
 //! What a node does once its peers show that it has started from an old snapshot of its disk.
 
-use crate::engine::{Engine, Rollback};
-use crate::membership::Members;
+use sojourn_membership::Members;
+use sojourn_storage::engine::{Engine, Rollback};
+
 use crate::run::RunError;
 
 /// Completes only if the node must not keep running.

@@ -1,6 +1,6 @@
 //! Keeps connections from using up the file descriptors that the storage and the links between nodes need.
 
-use crate::config::Config;
+use sojourn_config::Config;
 
 /// No port gets fewer connections.
 const CONNECTIONS_MIN: usize = 16;

@@ -13,14 +13,14 @@ use axum::http::{HeaderMap, Request, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use hyper_util::rt::TokioIo;
+use sojourn_base::env::Clock;
+use sojourn_base::telemetry::Readiness;
 use sojourn_files::quantity::parse_duration;
+use sojourn_grpc::Metrics;
+use sojourn_model::tokens::Tokens;
 use tokio::net::TcpStream;
 
-use crate::api::Metrics;
-use crate::env::Clock;
-use crate::telemetry::Readiness;
 use crate::token_endpoints;
-use crate::tokens::Tokens;
 
 /// How long a node may take to say whether it takes calls.
 const ANSWER_MAX: Duration = Duration::from_secs(2);

@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
+use sojourn_base::env::Environment;
+use sojourn_base::telemetry::Readiness;
+use sojourn_membership::MembershipWatch;
+use sojourn_model::session::ReplicaId;
+use sojourn_replication::{Company, Replication};
+use sojourn_storage::engine::{ClockState, ClockVerdict, Engine};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-
-use crate::engine::{ClockState, ClockVerdict, Engine};
-use crate::env::Environment;
-use crate::membership::MembershipWatch;
-use crate::replication::{Company, Replication};
-use crate::session::ReplicaId;
-use crate::telemetry::Readiness;
 
 /// A node is ready while the membership lets it serve requests, its clock has been checked against its peers, and it has
 /// their cluster key. After a start it first reconnects to most of its region, if that is reachable. Losing those links

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use sojourn_base::env::Environment;
+use sojourn_base::security::NodeTls;
+use sojourn_base::transport::{PeerChannels, PeerExpectation, TlsChannels};
+use sojourn_config::Config;
+use sojourn_membership::recovery::{GivenUp, Heard, Survivor, Unfit};
+use sojourn_membership::{Disk, MembershipError, Node};
+use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::cluster::v1::{GetStatusRequest, ListMembersRequest};
+use sojourn_storage::store::Store;
 
-use crate::config::Config;
-use crate::env::Environment;
-use crate::membership::recovery::{GivenUp, Heard, Survivor, Unfit};
-use crate::membership::{Disk, MembershipError, Node};
 use crate::run::RunError;
-use crate::security::NodeTls;
-use crate::session::ReplicaId;
-use crate::store::Store;
-use crate::transport::{PeerChannels, PeerExpectation, TlsChannels};
 
 /// Lets the node of a data directory go on without the nodes named, which are lost for good.
 /// Says what was given up and what to do next.

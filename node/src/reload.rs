@@ -4,13 +4,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use sojourn_base::env::Environment;
+use sojourn_base::security::{NodeTls, Passwords, TlsFiles, WARNING_DAYS};
+use sojourn_config::Config;
+use sojourn_service::access::{Access, Grants};
 use tokio::sync::Notify;
 use zeroize::Zeroizing;
-
-use crate::access::{Access, Grants};
-use crate::config::Config;
-use crate::env::Environment;
-use crate::security::{NodeTls, Passwords, TlsFiles, WARNING_DAYS};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// A changed file must stay the same for this long. Editors empty a file first, and empty grants would close every stream.

@@ -6,33 +6,33 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::FusedFuture;
+use sojourn_base::env::Environment;
+use sojourn_base::security::keys::KeyError;
+use sojourn_base::security::{ClusterKey, NodeTls, Passwords, TlsError};
+use sojourn_base::telemetry::{Counters, Logs, Readiness};
+use sojourn_base::transport::{
+    ClientBuffers, PeerChannels, SharedListener, TlsChannels, TransportError, serve_members, serve_while,
+    while_starting,
+};
+use sojourn_config::{Config, ConfigError};
+use sojourn_grpc::{Api, ApiParts, Endings, Metrics, TokenEndpoints};
+use sojourn_membership::{Lobby, LocalNode, Members, MembershipError};
+use sojourn_model::tokens::Tokens;
+use sojourn_redis::{RedisListener, RedisParts, RedisServer};
+use sojourn_replication::Replication;
+use sojourn_service::access::{Access, Grants, GrantsError};
+use sojourn_service::audit::Audit;
+use sojourn_storage::engine::{Engine, EngineConfig, EngineError};
+use sojourn_storage::store::{Store, StoreError};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
-use crate::access::{Access, Grants, GrantsError};
-use crate::api::{Api, ApiParts, Endings, Metrics, TokenEndpoints};
-use crate::audit::Audit;
-use crate::config::{Config, ConfigError};
 use crate::console::{Console, ConsoleParts};
-use crate::engine::{Engine, EngineConfig, EngineError};
-use crate::env::Environment;
 use crate::gate::Gate;
-use crate::membership::{Lobby, LocalNode, Members, MembershipError};
 use crate::old_snapshot;
 use crate::readiness::{follow_readiness, follow_serving};
-use crate::redis::{RedisListener, RedisParts, RedisServer};
 use crate::reload::{Reloader, Snapshot};
-use crate::replication::Replication;
-use crate::security::keys::KeyError;
-use crate::security::{ClusterKey, NodeTls, Passwords, TlsError};
-use crate::store::{Store, StoreError};
-use crate::telemetry::{Counters, Logs, Readiness};
-use crate::tokens::Tokens;
-use crate::transport::{
-    ClientBuffers, PeerChannels, SharedListener, TlsChannels, TransportError, serve_members, serve_while,
-    while_starting,
-};
 
 /// How long connections may take to close once nothing is under way on them.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);

@@ -15,8 +15,7 @@ use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 use serde_json::json;
-
-use crate::api::{Credentials, TokenEndpoints, Unanswered};
+use sojourn_grpc::{Credentials, TokenEndpoints, Unanswered};
 
 /// Other fields, such as `token_type_hint`, say nothing that matters here.
 #[derive(Deserialize)]

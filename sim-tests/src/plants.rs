@@ -1,6 +1,6 @@
 //! Looks for planted faults: a simulator that never found a fault proves nothing.
 
-use sojourn_node::planted::Plant;
+use sojourn_node::injected_bugs::InjectedBug;
 
 use crate::names::{Unknown, find_in};
 use crate::plan::{Level, Plan, draw};
@@ -20,7 +20,7 @@ pub struct Find {
 
 /// The level at which a plant is looked for.
 #[must_use]
-pub fn level_of(plant: Plant) -> Level {
+pub fn level_of(plant: InjectedBug) -> Level {
     if plant.is_in_core() { Level::Core } else { Level::Full }
 }
 
@@ -28,13 +28,13 @@ pub fn level_of(plant: Plant) -> Level {
 ///
 /// # Errors
 /// [`Unknown`] lists the names that come near, or all of them.
-pub fn find(name: &str) -> Result<Plant, Unknown> {
-    find_in("injected bug", name, Plant::ALL.iter().map(|plant| (plant.name(), *plant)))
+pub fn find(name: &str) -> Result<InjectedBug, Unknown> {
+    find_in("injected bug", name, InjectedBug::ALL.iter().map(|plant| (plant.name(), *plant)))
 }
 
 /// Tries seeds from 0 upwards until the plant breaks an invariant in a plan that
 /// holds without it. None if so many seeds do not show it. Plans are of the scenario, if one is named.
-pub fn hunt(plant: Plant, scenario: Option<&Scenario>, seeds_max: u64) -> Option<Find> {
+pub fn hunt(plant: InjectedBug, scenario: Option<&Scenario>, seeds_max: u64) -> Option<Find> {
     (0..seeds_max).find_map(|seed| {
         let plan = plan_of(plant, scenario, seed);
         let failing = Failing::of(&plan, &run_planted(&plan, plant))?;
@@ -44,42 +44,44 @@ pub fn hunt(plant: Plant, scenario: Option<&Scenario>, seeds_max: u64) -> Option
 }
 
 /// A plan drawn freely, unless the plant shows only in a scene that is seldom drawn.
-fn plan_of(plant: Plant, scenario: Option<&Scenario>, seed: u64) -> Plan {
+fn plan_of(plant: InjectedBug, scenario: Option<&Scenario>, seed: u64) -> Plan {
     let level = level_of(plant);
     let shows_in = match plant {
-        Plant::QuorumReadIsNotMerged => Some("reads-of-all-replicas"),
-        Plant::NamespaceEndIsNotJudged => Some("end-of-a-namespace"),
-        Plant::SessionsMaxSparesOne => Some("more-logins-than-allowed"),
-        Plant::IdleIsEndedUnasked => Some("use-behind-a-cut"),
-        Plant::DigestsAreNotTold => Some("record-of-a-removed-node"),
-        Plant::GraceOutlivesLogin => Some("login-after-a-rotation"),
-        Plant::TransferIsNotConfirmed => Some("waits-for-a-transfer"),
-        Plant::TokenForgetsRepairs => Some("reads-behind-a-repair"),
-        Plant::ClockGoesBackAtStart => Some("restarts-with-a-slow-clock"),
-        Plant::StampsStayAhead => Some("alone-with-a-wrong-clock"),
-        Plant::TokenForgetsAtStart => Some("restarts-behind-a-repair"),
-        Plant::TokenForgetsTransfers => Some("reads-during-a-transfer"),
-        Plant::ReceiptOfOwnVector => Some("logout-found-done"),
-        Plant::DenialIsNotAsked | Plant::SilenceIsADenial => Some("ahead-of-replication"),
-        Plant::OverIsNotMerged => Some("logout-that-came-too-late"),
-        Plant::GoneIsWaitedFor | Plant::OverIsWaitedFor => Some("damaged-when-all-others-dropped-it"),
-        Plant::HandoverIsAssumed => Some("retired-behind-a-cut"),
-        Plant::NextLayoutIsForgotten | Plant::ReleaseForgetsNumbers => Some("drained-and-back"),
-        Plant::FounderFoundsAgain => Some("founder-loses-its-disk"),
-        Plant::KeysLookAlike => Some("wrong-key"),
-        Plant::NewAddressIsNotHeard => Some("most-nodes-move"),
-        Plant::ReturningNodeServesEarly => Some("returning-node"),
-        Plant::ZonesAreIgnored => Some("zone-lost"),
-        Plant::LateSaveBeginsAnew => Some("late-save"),
-        Plant::LeaseSkipsListedWrites => Some("redis-long-freeze"),
-        Plant::StaleSaveIsStored
-        | Plant::AckSkipsReplicas
-        | Plant::ReadWithoutLease
-        | Plant::CommitSkipsVersionCheck
-        | Plant::KeyLockIsIgnored
-        | Plant::MergeIgnoresGenerations
-        | Plant::WatchIsIgnored
-        | Plant::WriteWaitsForAllRegions => Some("redis-failover"),
+        InjectedBug::QuorumReadIsNotMerged => Some("reads-of-all-replicas"),
+        InjectedBug::NamespaceEndIsNotJudged => Some("end-of-a-namespace"),
+        InjectedBug::SessionsMaxSparesOne => Some("more-logins-than-allowed"),
+        InjectedBug::IdleIsEndedUnasked => Some("use-behind-a-cut"),
+        InjectedBug::DigestsAreNotTold => Some("record-of-a-removed-node"),
+        InjectedBug::GraceOutlivesLogin => Some("login-after-a-rotation"),
+        InjectedBug::TransferIsNotConfirmed => Some("waits-for-a-transfer"),
+        InjectedBug::TokenForgetsRepairs => Some("reads-behind-a-repair"),
+        InjectedBug::ClockGoesBackAtStart => Some("restarts-with-a-slow-clock"),
+        InjectedBug::StampsStayAhead => Some("alone-with-a-wrong-clock"),
+        InjectedBug::TokenForgetsAtStart => Some("restarts-behind-a-repair"),
+        InjectedBug::TokenForgetsTransfers => Some("reads-during-a-transfer"),
+        InjectedBug::ReceiptOfOwnVector => Some("logout-found-done"),
+        InjectedBug::DenialIsNotAsked | InjectedBug::SilenceIsADenial => Some("ahead-of-replication"),
+        InjectedBug::OverIsNotMerged => Some("logout-that-came-too-late"),
+        InjectedBug::GoneIsWaitedFor | InjectedBug::OverIsWaitedFor => {
+            Some("damaged-when-all-others-dropped-it")
+        }
+        InjectedBug::HandoverIsAssumed => Some("retired-behind-a-cut"),
+        InjectedBug::NextLayoutIsForgotten | InjectedBug::ReleaseForgetsNumbers => Some("drained-and-back"),
+        InjectedBug::FounderFoundsAgain => Some("founder-loses-its-disk"),
+        InjectedBug::KeysLookAlike => Some("wrong-key"),
+        InjectedBug::NewAddressIsNotHeard => Some("most-nodes-move"),
+        InjectedBug::ReturningNodeServesEarly => Some("returning-node"),
+        InjectedBug::ZonesAreIgnored => Some("zone-lost"),
+        InjectedBug::LateSaveBeginsAnew => Some("late-save"),
+        InjectedBug::LeaseSkipsListedWrites => Some("redis-long-freeze"),
+        InjectedBug::StaleSaveIsStored
+        | InjectedBug::AckSkipsReplicas
+        | InjectedBug::ReadWithoutLease
+        | InjectedBug::CommitSkipsVersionCheck
+        | InjectedBug::KeyLockIsIgnored
+        | InjectedBug::MergeIgnoresGenerations
+        | InjectedBug::WatchIsIgnored
+        | InjectedBug::WriteWaitsForAllRegions => Some("redis-failover"),
         _ => None,
     };
     let scene = scenario.or_else(|| scenarios::find(shows_in?).ok());
@@ -92,7 +94,7 @@ mod tests {
 
     #[test]
     fn plants_are_found_by_name() {
-        assert_eq!(find("acknowledge-before-sync"), Ok(Plant::AcknowledgeBeforeSync));
+        assert_eq!(find("acknowledge-before-sync"), Ok(InjectedBug::AcknowledgeBeforeSync));
         assert!(find("acknowledge-before-synk").unwrap_err().to_string().contains("did you mean"));
     }
 }

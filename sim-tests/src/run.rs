@@ -39,8 +39,11 @@ pub fn run(plan: &Plan, keep: bool) -> Result<Outcome, RunError> {
 /// # Errors
 /// [`RunError`] if the simulation itself failed, a panic of the product included.
 #[cfg(feature = "planted-bugs")]
-pub fn run_planted(plan: &Plan, plant: sojourn_node::planted::Plant) -> Result<Outcome, RunError> {
-    in_its_thread(plan, false, move || sojourn_node::planted::activate(Some(plant)))
+pub fn run_planted(
+    plan: &Plan,
+    plant: sojourn_node::injected_bugs::InjectedBug,
+) -> Result<Outcome, RunError> {
+    in_its_thread(plan, false, move || sojourn_node::injected_bugs::activate(Some(plant)))
 }
 
 fn name_of(plan: &Plan) -> String {

@@ -1,97 +1,45 @@
-//! The details of a gRPC status: `google.rpc.Status` in a trailer, of which
-//! only `ErrorInfo` and `RetryInfo` are read
-//! (github.com/googleapis/googleapis, google/rpc/error_details.proto).
+//! Reads the `ErrorInfo` and `RetryInfo` details of a gRPC status.
 
-use std::collections::BTreeMap;
-
-use prost::Message;
 use tonic::Status;
+use tonic_types::StatusExt;
 
 use super::Details;
 
-#[derive(Clone, PartialEq, Message)]
-struct RpcStatus {
-    #[prost(message, repeated, tag = "3")]
-    details: Vec<Any>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Any {
-    #[prost(string, tag = "1")]
-    type_url: String,
-    #[prost(bytes = "vec", tag = "2")]
-    value: Vec<u8>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct ErrorInfo {
-    #[prost(string, tag = "1")]
-    reason: String,
-    #[prost(btree_map = "string, string", tag = "3")]
-    metadata: BTreeMap<String, String>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct RetryInfo {
-    #[prost(message, optional, tag = "1")]
-    retry_delay: Option<Delay>,
-}
-
-#[derive(Clone, Copy, PartialEq, Message)]
-struct Delay {
-    #[prost(int64, tag = "1")]
-    seconds: i64,
-    #[prost(int32, tag = "2")]
-    nanos: i32,
-}
-
-impl Delay {
-    fn as_ms(self) -> u32 {
-        let ms = self.seconds.saturating_mul(1_000).saturating_add(i64::from(self.nanos) / 1_000_000);
-        u32::try_from(ms.max(0)).unwrap_or(u32::MAX)
-    }
-}
-
-/// What a status says; details that do not decode are left out.
-pub(super) fn of(status: &Status) -> Details {
+/// Returns the message and details of `status`. Details that cannot be decoded are omitted.
+pub(super) fn from_status(status: &Status) -> Details {
     let mut details = Details { message: status.message().to_owned(), ..Details::default() };
-    for any in RpcStatus::decode(status.details()).unwrap_or_default().details {
-        if any.type_url.ends_with("/google.rpc.ErrorInfo") {
-            let info = ErrorInfo::decode(any.value.as_slice()).unwrap_or_default();
-            (details.reason, details.metadata) = (info.reason, info.metadata);
-        } else if any.type_url.ends_with("/google.rpc.RetryInfo") {
-            let info = RetryInfo::decode(any.value.as_slice()).unwrap_or_default();
-            details.retry_after_ms = info.retry_delay.map_or(0, Delay::as_ms);
-        }
+    if let Some(info) = status.get_details_error_info() {
+        details.reason = info.reason;
+        details.metadata = info.metadata.into_iter().collect();
+    }
+    if let Some(delay) = status.get_details_retry_info().and_then(|info| info.retry_delay) {
+        details.retry_after_ms = u32::try_from(delay.as_millis()).unwrap_or(u32::MAX);
     }
     details
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use tonic::Code;
+    use tonic_types::ErrorDetails;
 
     use super::*;
 
     #[test]
-    fn reason_metadata_and_delay_are_read() {
-        let info = ErrorInfo {
-            reason: "LIMIT_EXCEEDED".into(),
-            metadata: BTreeMap::from([("field".into(), "value".into())]),
-        };
-        let retry = RetryInfo { retry_delay: Some(Delay { seconds: 1, nanos: 5_000_000 }) };
-        let any =
-            |name: &str, value| Any { type_url: format!("type.googleapis.com/google.rpc.{name}"), value };
-        let details = vec![any("ErrorInfo", info.encode_to_vec()), any("RetryInfo", retry.encode_to_vec())];
-        let bytes = RpcStatus { details }.encode_to_vec();
-        let read = of(&Status::with_details(Code::ResourceExhausted, "too large", bytes.into()));
-        assert_eq!((read.reason.as_str(), read.retry_after_ms), ("LIMIT_EXCEEDED", 1_005));
-        assert_eq!(read.metadata["field"], "value");
+    fn reads_reason_metadata_and_retry_delay() {
+        let metadata = [("field".to_owned(), "value".to_owned())];
+        let mut sent = ErrorDetails::with_error_info("LIMIT_EXCEEDED", "sojourn", metadata);
+        sent.set_retry_info(Some(Duration::from_millis(1_005)));
+        let details = from_status(&Status::with_error_details(Code::ResourceExhausted, "too large", sent));
+        assert_eq!((details.reason.as_str(), details.retry_after_ms), ("LIMIT_EXCEEDED", 1_005));
+        assert_eq!(details.metadata["field"], "value");
     }
 
     #[test]
-    fn garbage_is_left_out() {
-        let read = of(&Status::with_details(Code::Internal, "m", vec![0xff; 9].into()));
-        assert_eq!(read, Details { message: "m".into(), ..Details::default() });
+    fn omits_undecodable_details() {
+        let details = from_status(&Status::with_details(Code::Internal, "m", vec![0xff; 9].into()));
+        assert_eq!(details, Details { message: "m".into(), ..Details::default() });
     }
 }

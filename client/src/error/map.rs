@@ -19,7 +19,7 @@ pub(crate) fn from_wire(error: v1::Error) -> Error {
 
 /// The node's own words.
 fn from_status(status: &Status) -> Error {
-    classify(status.code(), details::of(status))
+    classify(status.code(), details::from_status(status))
 }
 
 /// An error of a connection or of a stream as a whole: unless the node refuses

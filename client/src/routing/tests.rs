@@ -79,10 +79,9 @@ fn the_locator_never_changes() {
 }
 
 /// The node's own derivation must agree, or calls take a detour.
-#[cfg(feature = "cli")]
 #[test]
 fn the_node_finds_the_same_partition() {
-    use sojourn_node::session::Key;
+    use sojourn_model::session::Key;
     for number in 0..1_000 {
         let id = format!("session-{number}");
         let Place::Leading(leading) = Place::of("shop", &id) else { panic!() };

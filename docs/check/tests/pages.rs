@@ -138,6 +138,7 @@ fn something_checks_every_command() {
 fn check_cargo(words: &[String], place: &str) {
     let manifests = [
         include_str!("../../../client/Cargo.toml"),
+        include_str!("../../../client/cli/Cargo.toml"),
         include_str!("../../../node/Cargo.toml"),
         include_str!("../../../sim-tests/Cargo.toml"),
     ];
@@ -147,7 +148,10 @@ fn check_cargo(words: &[String], place: &str) {
     }
     for pair in words.windows(2).filter(|pair| pair[0] == "--test") {
         let is_there = |package| exists(&Path::new(package).join("tests").join(&pair[1]));
-        assert!(["client", "node", "sim-tests"].into_iter().any(is_there), "{place}: there is no {pair:?}");
+        assert!(
+            ["client", "client/cli", "node", "sim-tests"].into_iter().any(is_there),
+            "{place}: there is no {pair:?}"
+        );
     }
 }
 

@@ -17,12 +17,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use sojourn_base::env::{Environment, Rng};
+use sojourn_base::security::Passwords;
+use sojourn_service::access::{Access, LoginSource};
 use tokio_util::sync::CancellationToken;
 
 use super::Shown;
-use crate::access::{Access, LoginSource};
-use crate::env::{Environment, Rng};
-use crate::security::Passwords;
 
 const COOKIE_NAME: &str = "sojourn_console";
 

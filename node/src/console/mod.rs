@@ -14,17 +14,17 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::{get, post};
+use sojourn_base::env::Environment;
+use sojourn_base::security::Passwords;
+use sojourn_base::telemetry::Logs;
+use sojourn_base::transport::{EvictingSlots, PeerChannels};
+use sojourn_membership::MembershipWatch;
+use sojourn_model::session::ReplicaId;
+use sojourn_service::access::Access;
 use tonic::service::Routes;
 
 use self::login::Logins;
 use self::survey::Survey;
-use crate::access::Access;
-use crate::env::Environment;
-use crate::membership::MembershipWatch;
-use crate::security::Passwords;
-use crate::session::ReplicaId;
-use crate::telemetry::Logs;
-use crate::transport::{EvictingSlots, PeerChannels};
 
 /// Open pages without a login, and likewise with one. Each holds a stream; a further one ends the oldest.
 const VIEWERS_MAX: usize = 32;

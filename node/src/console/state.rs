@@ -1,16 +1,15 @@
 //! The cluster as the page gets it.
 
 use serde::Serialize;
+use sojourn_membership::{Membership, Node, NodeState};
+use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1::{GetStatusResponse, PeerStatus};
-
-use crate::membership::{Membership, Node, NodeState};
-use crate::session::ReplicaId;
 
 /// One moment of the whole cluster.
 #[derive(Debug, Serialize)]
 pub(super) struct ClusterState {
     at_ms: u64,
-    cluster_id: String,
+    pub cluster_id: String,
     /// The node that serves the page.
     here: String,
     layout_version: u64,
@@ -20,11 +19,11 @@ pub(super) struct ClusterState {
     replicas_per_region: u32,
     /// Nodes that must still sync before the next layout serves.
     unsynced: Vec<String>,
-    nodes: Vec<NodeView>,
+    pub nodes: Vec<NodeView>,
 }
 
 #[derive(Debug, Serialize)]
-struct NodeView {
+pub(super) struct NodeView {
     name: String,
     region: String,
     address: String,
@@ -33,11 +32,11 @@ struct NodeView {
     voter: bool,
     leader: bool,
     error: Option<String>,
-    status: Option<StatusView>,
+    pub status: Option<StatusView>,
 }
 
 #[derive(Debug, Serialize)]
-struct StatusView {
+pub(super) struct StatusView {
     ready: bool,
     not_ready_reasons: Vec<String>,
     warnings: Vec<String>,

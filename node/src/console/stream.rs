@@ -9,11 +9,11 @@ use axum::response::sse::{Event, Sse};
 use futures::Stream;
 use futures::stream;
 use serde::Serialize;
+use sojourn_base::telemetry::LogEvent;
+use sojourn_base::transport::Slot;
 
 use super::login::{Refusal, login_required, starting};
 use super::{Console, Shown};
-use crate::telemetry::LogEvent;
-use crate::transport::Slot;
 
 /// Time between two states.
 const INTERVAL: Duration = Duration::from_secs(1);

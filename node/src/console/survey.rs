@@ -4,16 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use sojourn_base::env::Environment;
+use sojourn_base::transport::{PeerChannels, PeerExpectation};
+use sojourn_membership::{MembershipWatch, Node, NodeState};
+use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::cluster::v1::{GetStatusRequest, GetStatusResponse};
 use tokio::sync::Mutex;
 use tonic::service::Routes;
 
 use super::state::ClusterState;
-use crate::env::Environment;
-use crate::membership::{MembershipWatch, Node, NodeState};
-use crate::session::ReplicaId;
-use crate::transport::{PeerChannels, PeerExpectation};
 
 /// How long a node may take to answer.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -15,7 +15,7 @@ pub(crate) use self::hunt::run;
 
 #[cfg(feature = "planted-bugs")]
 mod hunt {
-    use sojourn_node::planted::Plant;
+    use sojourn_node::injected_bugs::InjectedBug;
     use sojourn_sim::plan::Level;
     use sojourn_sim::plants::{Find, find, hunt, level_of};
     use sojourn_sim::scenarios::{self, Scenario};
@@ -32,7 +32,7 @@ mod hunt {
     pub(crate) fn run(args: &PlantsArgs) -> Result<(), CliError> {
         let plants = match &args.only {
             Some(name) => vec![find(name)?],
-            None => Plant::ALL.to_vec(),
+            None => InjectedBug::ALL.to_vec(),
         };
         let scenario = args.scenario.as_deref().map(scenarios::find).transpose()?;
         panics::silence();
@@ -51,7 +51,7 @@ mod hunt {
         Err(CliError::Broken(format!("injected bugs that were not detected: {}", missed.join(", "))))
     }
 
-    fn look(plants: &[Plant], scenario: Option<&Scenario>, args: &PlantsArgs) -> Vec<Option<Find>> {
+    fn look(plants: &[InjectedBug], scenario: Option<&Scenario>, args: &PlantsArgs) -> Vec<Option<Find>> {
         let mut finds = vec![None; plants.len()];
         let mut progress = Progress::new("bugs", Some(plants.len() as u64), false);
         let mut done = 0;
@@ -72,19 +72,19 @@ mod hunt {
         finds
     }
 
-    fn seeds_max(plant: Plant, args: &PlantsArgs) -> u64 {
+    fn seeds_max(plant: InjectedBug, args: &PlantsArgs) -> u64 {
         args.seeds_max.unwrap_or(match level_of(plant) {
             Level::Core => CORE_SEEDS_MAX,
             Level::Full => FULL_SEEDS_MAX,
         })
     }
 
-    fn said(plant: Plant, find: Option<&Find>) -> String {
+    fn said(plant: InjectedBug, find: Option<&Find>) -> String {
         let found = |find: &Find| format!("detected by {} with seed {}", find.invariant, find.seed);
         format!("{}: {}", plant.name(), find.map_or_else(|| "not detected".to_owned(), found))
     }
 
-    fn table(plants: &[Plant], finds: &[Option<Find>], args: &PlantsArgs) -> Table {
+    fn table(plants: &[InjectedBug], finds: &[Option<Find>], args: &PlantsArgs) -> Table {
         let mut table = Table::new(["bug", "description", "level", "detected by", "seeds"]);
         for (plant, find) in plants.iter().zip(finds) {
             let level = level_of(*plant).name();

@@ -1,0 +1,64 @@
+//! Which cores a process runs on. Only Linux lets a program choose them.
+
+#[cfg(target_os = "linux")]
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+
+use sojourn_toolkit::error::CliError;
+
+/// A part of the cores that this process may use.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(super) enum Cores {
+    First,
+    /// All but the first; that one if there is no other.
+    Others,
+}
+
+/// Does work whose child processes stay on some cores.
+///
+/// A child inherits the cores of the thread that starts it. The benchmark is the future that `main` blocks on, so it
+/// stays on one thread.
+#[cfg(target_os = "linux")]
+pub(super) async fn on<T>(
+    cores: Cores,
+    work: impl Future<Output = Result<T, CliError>>,
+) -> Result<T, CliError> {
+    let failed = |error| CliError::io("cannot set the CPU affinity", std::io::Error::from(error));
+    let all = sched_getaffinity(None).map_err(failed)?;
+    let mut chosen = all;
+    for (place, core) in (0..CpuSet::MAX_CPU).filter(|core| all.is_set(*core)).enumerate() {
+        if (place == 0) != (cores == Cores::First) && all.count() > 1 {
+            chosen.unset(core);
+        }
+    }
+    sched_setaffinity(None, &chosen).map_err(failed)?;
+    let done = work.await;
+    sched_setaffinity(None, &all).map_err(failed)?;
+    done
+}
+
+#[cfg(not(target_os = "linux"))]
+pub(super) async fn on<T>(_: Cores, work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
+    work.await
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_child_runs_on_the_chosen_cores_and_later_ones_on_all() {
+        let cores = async || {
+            let mut child =
+                std::process::Command::new("cat").stdin(std::process::Stdio::piped()).spawn().unwrap();
+            let cores = sched_getaffinity(Some(rustix::thread::Pid::from_child(&child))).unwrap();
+            child.wait().unwrap();
+            Ok(cores)
+        };
+        let all = cores().await.unwrap();
+        let (first, others) =
+            (on(Cores::First, cores()).await.unwrap(), on(Cores::Others, cores()).await.unwrap());
+        assert_eq!((first.count(), others.count()), (1, all.count().max(2) - 1));
+        assert_eq!(first == others, all.count() == 1);
+        assert_eq!(cores().await.unwrap(), all);
+    }
+}

@@ -1,0 +1,210 @@
+//! Arguments of `bench`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, ValueEnum};
+use sojourn_files::quantity::parse_duration;
+use sojourn_toolkit::args::levels::DurabilityLevel;
+
+/// Arguments of `bench`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "\
+Examples:
+  sojourn bench                                        # default benchmarks, about 25 minutes
+  sojourn bench --only reads,writes --seconds 10       # selected benchmarks, measured longer
+  sojourn bench --only mix --rate 20000 --seconds 30   # open loop at a fixed request rate
+  sojourn bench --only mix --reads 0 --writes 100 --touches 0 --durability synced
+  sojourn bench --only mix --unary
+  sojourn bench --only convergence --regions eu,us,ap --wan 40ms
+  sojourn bench --only touches
+  sojourn bench --only life --sessions 1000000 --expire-after-s 600 --picture life.svg
+  sojourn bench --only recovery --sessions 1000000
+  sojourn --output json bench > before.json            # save the results
+  sojourn bench --against before.json                  # compare with the saved results
+
+The benchmarks start their own clusters in temporary directories. With --data, the basic
+throughput and memory benchmarks use the local cluster in that directory, and start it if it is
+not running.
+
+As a baseline, the same run measures a minimal gRPC (tonic) echo server in a separate process,
+with the same message sizes and TLS settings. On a shared machine, the ratios to this baseline
+are more stable than the absolute results. CPU time is that of the server processes, as reported
+by the operating system. With --rate, latency is measured from each request's scheduled start,
+so it includes queuing time.")]
+pub struct BenchArgs {
+    /// Comma-separated benchmarks to run [default: all except life, recovery and scale].
+    #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
+    pub(crate) only: Vec<Part>,
+    /// Comma-separated region names [default: eu, or eu,us for bytes, touches and convergence].
+    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    pub(crate) regions: Option<Vec<String>>,
+    /// Number of nodes per region.
+    #[arg(long, default_value_t = 1, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=32))]
+    pub(crate) nodes: u16,
+    /// Simulated one-way latency between regions.
+    #[arg(long, default_value = "40ms", value_name = "DURATION", value_parser = parse_duration)]
+    pub(crate) wan: Duration,
+    /// Number of concurrent callers, each with one request in flight.
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub(crate) callers: u32,
+    /// Run `mix` as an open loop at this many requests per second [default: closed loop].
+    #[arg(long, value_name = "PER_SECOND", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    pub(crate) rate: Option<u32>,
+    /// Measurement time for each workload, in seconds.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=86_400))]
+    pub(crate) seconds: u64,
+    /// Warm-up time before each workload is measured.
+    #[arg(long, default_value = "1s", value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) warmup: Duration,
+    /// Relative share of reads in `mix`.
+    #[arg(long, default_value_t = 80)]
+    pub(crate) reads: u32,
+    /// Relative share of writes in `mix`.
+    #[arg(long, default_value_t = 15)]
+    pub(crate) writes: u32,
+    /// Relative share of touches in `mix`.
+    #[arg(long, default_value_t = 5)]
+    pub(crate) touches: u32,
+    /// Zipf exponent for choosing sessions, from 0 (uniform) to 4.
+    #[arg(long, default_value_t = 0.99, value_name = "EXPONENT", value_parser = parse_skew)]
+    pub(crate) skew: f64,
+    /// Number of sessions that the workloads use.
+    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub(crate) sessions: u32,
+    /// Number of attributes per session.
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u32).range(1..=64))]
+    pub(crate) fields: u32,
+    /// Size of each attribute value, in bytes.
+    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=65_536))]
+    pub(crate) value_bytes: u32,
+    /// Durability of the writes in `mix`.
+    #[arg(long, value_enum, default_value_t)]
+    pub(crate) durability: DurabilityLevel,
+    /// In `mix`, send one unary gRPC request per operation instead of using the client library.
+    #[arg(long)]
+    pub(crate) unary: bool,
+    /// Number of writes whose replication lag `convergence` measures.
+    #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub(crate) convergence_samples: u32,
+    /// Number of times that `recovery` restarts a node.
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(2..=100_000))]
+    pub(crate) restarts: u32,
+    /// Compare the results with an earlier run, saved with `sojourn --output json bench > FILE`.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) against: Option<PathBuf>,
+    /// Skip the echo server baseline.
+    #[arg(long)]
+    pub(crate) no_echo: bool,
+    /// Session lifetime in `life`, in seconds.
+    #[arg(long, default_value_t = 300, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(60..=86_400))]
+    pub(crate) expire_after_s: u64,
+    /// Write an SVG chart of memory and disk usage during `life` to this file.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) picture: Option<PathBuf>,
+}
+
+/// What can be measured by itself.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, ValueEnum)]
+pub enum Part {
+    /// Memory and disk usage per session.
+    Memory,
+    /// Process memory with `--sessions` cached sessions (at least 100,000), compared with Redis.
+    Footprint,
+    /// Unary gRPC reads and writes.
+    Unary,
+    /// Reads through the client library.
+    Reads,
+    /// Reads with and without metrics scraping.
+    Scraped,
+    /// Buffered writes through the client library.
+    Writes,
+    /// Synced writes compared with buffered writes.
+    Synced,
+    /// gRPC and Redis clients compared with Redis; requires `redis-server` and `redis-benchmark`.
+    Redis,
+    /// A configurable mix of reads, writes and touches.
+    Mix,
+    /// Request cost for 50 KB sessions and for sessions with 80 attributes.
+    Growth,
+    /// Creates and reads when the sessions do not fit in the cache.
+    BeyondMemory,
+    /// Overhead of access control, rate limits, the audit log and disk encryption.
+    Guards,
+    /// CPU cost per write of each additional replica in a region.
+    Replicas,
+    /// Memory growth while sessions are continually created and expire.
+    Turnover,
+    /// Memory and disk usage as `--sessions` sessions are created, read, updated, reloaded and expire (slow).
+    Life,
+    /// Catch-up, repair, restarts, logouts during a write burst, and repeated logins (slow).
+    Recovery,
+    /// Gossip traffic, CPU, sockets and memory of an idle node in clusters of 3 to 25 nodes.
+    Scale,
+    /// Cross-region traffic per changed attribute.
+    Bytes,
+    /// Cross-region traffic per touch, with and without coalescing.
+    Touches,
+    /// Replication lag: the time until a write is visible in another region.
+    Convergence,
+}
+
+/// Shares of each kind of call.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Mix {
+    /// Reads.
+    pub reads: u32,
+    /// Writes of one attribute.
+    pub writes: u32,
+    /// Touches.
+    pub touches: u32,
+}
+
+impl Mix {
+    /// Nothing else.
+    pub(crate) const READS: Self = Self { reads: 1, writes: 0, touches: 0 };
+    /// Nothing else.
+    pub(crate) const WRITES: Self = Self { reads: 0, writes: 1, touches: 0 };
+
+    /// The sum of the shares.
+    pub(crate) fn total(self) -> u64 {
+        u64::from(self.reads) + u64::from(self.writes) + u64::from(self.touches)
+    }
+}
+
+impl BenchArgs {
+    /// The shares; at least one is not 0.
+    pub fn mix(&self) -> Result<Mix, String> {
+        let mix = Mix { reads: self.reads, writes: self.writes, touches: self.touches };
+        if mix.total() == 0 {
+            return Err("--reads, --writes and --touches are all 0, so there is nothing to do".into());
+        }
+        Ok(mix)
+    }
+
+    /// Whether any of these parts is wanted.
+    pub fn wants(&self, parts: &[Part]) -> bool {
+        self.only.is_empty() || parts.iter().any(|part| self.only.contains(part))
+    }
+}
+
+fn parse_skew(text: &str) -> Result<f64, String> {
+    match text.parse() {
+        Ok(skew) if (0.0..=4.0).contains(&skew) => Ok(skew),
+        _ => Err("must be a number from 0 to 4".into()),
+    }
+}
+
+/// Arguments of the bare echo server, which ends when its input is closed.
+#[derive(Args, Clone, Debug)]
+pub struct EchoArgs {
+    /// CA certificate (PEM).
+    #[arg(long)]
+    pub(crate) ca: PathBuf,
+    /// Server certificate (PEM).
+    #[arg(long)]
+    pub(crate) cert: PathBuf,
+    /// Private key of the server certificate (PEM).
+    #[arg(long)]
+    pub(crate) key: PathBuf,
+}

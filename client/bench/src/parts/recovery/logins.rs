@@ -1,0 +1,32 @@
+//! What a login costs once its user has thousands of live sessions.
+
+use std::ops::Range;
+
+use sojourn_client::{Auth, Changes};
+use sojourn_toolkit::cluster::EngineSection;
+use sojourn_toolkit::error::CliError;
+
+use super::region::Region;
+use crate::args::BenchArgs;
+use crate::proc;
+use crate::report::Report;
+use crate::sessions::NAMESPACE;
+
+pub(super) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
+    let region = Region::start(args, 1, 0, EngineSection::default()).await?;
+    let first_us = cpu_us(&region, 0..5_000, |number| format!("user-{number}")).await?;
+    cpu_us(&region, 0..1_500, |_| "monitor".into()).await?;
+    let later_us = cpu_us(&region, 1_500..2_500, |_| "monitor".into()).await?;
+    report.figure("CPU of a user's 2,000th login / of a first one", later_us / first_us, "", "");
+    region.bed.stop().await
+}
+
+/// The mean of logins that are made one after the other.
+async fn cpu_us(region: &Region, logins: Range<u32>, user: fn(u32) -> String) -> Result<f64, CliError> {
+    let node = region.last_node()?;
+    let before = region.counted(node, proc::cpu_us).await?;
+    for number in logins.clone() {
+        region.client.create(NAMESPACE).changes(Changes::new().auth(Auth::new(user(number)))).await?;
+    }
+    Ok((region.counted(node, proc::cpu_us).await? - before) / logins.len() as f64)
+}

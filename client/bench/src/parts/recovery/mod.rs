@@ -1,0 +1,25 @@
+//! What it costs to come back: after an absence, after many restarts, and during a write burst.
+
+mod burst;
+mod catch_up;
+mod logins;
+mod region;
+mod repair;
+mod restarts;
+
+use sojourn_toolkit::progress::Progress;
+
+use crate::args::BenchArgs;
+use crate::report::Report;
+
+pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) {
+    report.part(progress, "catch-up from the log", async |report| catch_up::run(args, report).await).await;
+    report
+        .part(progress, "logouts during a write burst", async |report| burst::run(args, report).await)
+        .await;
+    report
+        .part(progress, "repeated logins by one user", async |report| logins::run(args, report).await)
+        .await;
+    report.part(progress, "repair", async |report| repair::run(args, progress, report).await).await;
+    report.part(progress, "restarts", async |report| restarts::run(args, progress, report).await).await;
+}

@@ -1,0 +1,49 @@
+//! A node misses changes of a few sessions, and its peer's log no longer holds them.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use sojourn_toolkit::cluster::EngineSection;
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::progress::Progress;
+
+use super::region::Region;
+use crate::args::BenchArgs;
+use crate::parts::CHECKPOINT;
+use crate::parts::scrape::sent_bytes;
+use crate::report::Report;
+use crate::sessions::NAMESPACE;
+
+const DIFFERENCES: [usize; 3] = [0, 100, 10_000];
+const LOG_BYTES: u64 = 16 << 20;
+
+pub(super) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) -> Result<(), CliError> {
+    let sessions = args.sessions as usize;
+    progress.step(format!("repair: creating {sessions} sessions"));
+    let engine = EngineSection { log_disk_bytes_max: Some(LOG_BYTES), ..EngineSection::default() };
+    let region = Region::start(args, 2, sessions, engine).await?;
+    let content_bytes = u64::from(args.fields) * u64::from(args.value_bytes);
+    for differences in DIFFERENCES.into_iter().filter(|differences| *differences <= sessions) {
+        progress.step(format!("repair: {differences} differences"));
+        // The last node's counter starts over with its process.
+        region.restart_last().await?;
+        let before = sent_bytes(&region.bed, "repair").await?;
+        region.stop_last().await?;
+        // The same sessions are written until their first changes have left the log.
+        let writes =
+            if differences == 0 { 0 } else { differences + (2 * LOG_BYTES / content_bytes) as usize };
+        let write = |id| region.client.update(NAMESPACE, id, region.content.whole()).into_future();
+        let writes = stream::iter(region.ids[..differences].iter().cycle().take(writes)).map(write);
+        writes.buffer_unordered(args.callers as usize).try_for_each(async |_| Ok(())).await?;
+        tokio::time::sleep(2 * CHECKPOINT).await;
+        region.restart_last().await?;
+        region.converge().await?;
+
+        let bytes = sent_bytes(&region.bed, "repair").await? - before;
+        let name = format!("repair of {differences} among {sessions} sessions");
+        report.figure(&format!("{name}: bytes"), bytes, "B", "");
+        if differences > 0 {
+            let ratio = bytes / (differences as u64 * content_bytes) as f64;
+            report.figure(&format!("{name}: bytes / their content"), ratio, "", "≤ 3");
+        }
+    }
+    region.bed.stop().await
+}

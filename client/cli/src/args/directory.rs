@@ -1,0 +1,210 @@
+//! Arguments of `sojourn principal` and `sojourn policy`.
+
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use sojourn_files::quantity::parse_duration;
+use sojourn_toolkit::args::levels::{DurabilityLevel, Level, ReadLevel, WriteArgs};
+use sojourn_toolkit::args::shared::Reach;
+
+use super::namespace::NAMESPACE_ARGUMENT;
+
+/// The sessions of a principal.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  sojourn principal sessions alice
+  sojourn principal end alice REFERENCE       # revoke one session from that list
+  sojourn principal logout alice              # revoke all sessions, in all regions
+  sojourn principal logout alice --keep ID    # revoke all sessions except this one
+  sojourn principal logout alice --wait all   # wait until every region has applied it
+  sojourn principal receipt --token BASE64    # show which regions have applied it
+
+A principal is the user or machine that a session is logged in as. A session has a principal
+only if one was set, for example with `sojourn session create --principal alice`.")]
+pub(crate) struct PrincipalArgs {
+    /// What to do.
+    #[command(subcommand)]
+    pub(crate) command: PrincipalCommand,
+    /// Where it is asked.
+    #[command(flatten)]
+    pub(crate) reach: Reach,
+}
+
+/// What to do with a principal's sessions.
+#[derive(Debug, Subcommand)]
+pub(crate) enum PrincipalCommand {
+    /// List a principal's sessions, most recent login first.
+    #[command(after_help = "\
+Examples:
+  sojourn principal sessions alice
+  sojourn principal sessions alice --namespace shop --output json")]
+    Sessions {
+        /// Principal whose sessions are listed.
+        #[arg(value_name = "PRINCIPAL")]
+        principal: String,
+    },
+    /// Revoke one of a principal's sessions by its reference.
+    #[command(after_help = "\
+Examples:
+  sojourn principal end alice REFERENCE
+  sojourn principal end alice REFERENCE --reason lost-device --wait all
+  sojourn principal end alice REFERENCE --consistency each-quorum --durability synced")]
+    End {
+        /// Principal that the session belongs to.
+        #[arg(value_name = "PRINCIPAL")]
+        principal: String,
+        /// Session reference from `sojourn principal sessions` (32 hexadecimal digits, not a session ID).
+        #[arg(value_name = "REFERENCE")]
+        reference: String,
+        /// Reason to record with the revocation.
+        #[arg(long, default_value = "ended")]
+        reason: String,
+        /// How the write is kept.
+        #[command(flatten)]
+        write: WriteArgs,
+        /// Wait until these regions, or all regions, have applied the revocation.
+        #[arg(long, value_delimiter = ',', value_name = "all|REGION,...")]
+        wait: Vec<String>,
+    },
+    /// Show which regions have applied an earlier `principal logout` or `principal end`.
+    #[command(after_help = "\
+Examples:
+  sojourn principal receipt --token BASE64
+  sojourn principal receipt --token BASE64 --wait us,ap --timeout 30s")]
+    Receipt {
+        /// Receipt token printed by `logout` or `end`.
+        #[arg(long, value_name = "BASE64")]
+        token: String,
+        /// Wait until these regions, or all regions, have applied the revocation.
+        #[arg(long, value_delimiter = ',', value_name = "all|REGION,...")]
+        wait: Vec<String>,
+    },
+    /// Revoke all of a principal's sessions in all regions (global logout).
+    #[command(after_help = "\
+Examples:
+  sojourn principal logout alice
+  sojourn principal logout alice --keep ID    # revoke all sessions except this one
+  sojourn principal logout alice --wait all   # wait until every region has applied it
+  sojourn principal logout alice --consistency each-quorum
+
+A global logout is a single write. It also revokes sessions that have not yet replicated to the
+local region. The exit code is 5 if a region listed in --wait has not applied the logout within
+--timeout.")]
+    Logout {
+        /// Principal to log out.
+        #[arg(value_name = "PRINCIPAL")]
+        principal: String,
+        /// ID of a session to keep valid, or - to read the ID from standard input.
+        #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+        keep: Option<String>,
+        /// How the write is kept.
+        #[command(flatten)]
+        write: WriteArgs,
+        /// Wait until these regions, or all regions, have applied the logout.
+        #[arg(long, value_delimiter = ',', value_name = "all|REGION,...")]
+        wait: Vec<String>,
+    },
+}
+
+/// What a namespace demands of its sessions.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  sojourn policy list
+  sojourn policy show bank
+  sojourn policy set bank --preset aal2
+  sojourn policy set --namespace bank --preset aal3 --sessions-max 3 --tighten-at-once
+
+A policy sets a namespace's timeouts, limits and default consistency levels. `set` replaces the
+whole policy. Settings that you omit fall back to the node configuration.")]
+pub(crate) struct PolicyArgs {
+    /// What to do.
+    #[command(subcommand)]
+    pub(crate) command: PolicyCommand,
+    /// Where it is asked.
+    #[command(flatten)]
+    pub(crate) reach: Reach,
+}
+
+/// What to do with a policy.
+#[derive(Debug, Subcommand)]
+pub(crate) enum PolicyCommand {
+    /// Show a namespace's policy.
+    #[command(after_help = "Examples:\n  sojourn policy show bank\n  sojourn policy show --namespace bank")]
+    Show {
+        /// Namespace whose policy is shown [default: default].
+        #[arg(value_name = "NAMESPACE", id = NAMESPACE_ARGUMENT, conflicts_with = "namespace")]
+        of: Option<String>,
+    },
+    /// List all namespaces that have a policy, with their settings.
+    #[command(after_help = "Example:\n  sojourn policy list")]
+    List,
+    /// Replace a namespace's policy.
+    Set(PolicySetArgs),
+}
+
+/// A policy.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  sojourn policy set bank --preset aal2
+  sojourn policy set --namespace bank --preset aal3 --sessions-max 3 --tighten-at-once
+  sojourn policy set --namespace shop --idle 2h --write-consistency local-quorum
+  sojourn policy set --namespace shop --idle 2h --consistency each-quorum
+
+This command replaces the whole policy. Settings that you omit fall back to the node
+configuration.
+
+--consistency and --durability apply only to this policy change. To set the defaults for session
+requests, use --write-consistency, --read-consistency and --write-durability.")]
+pub(crate) struct PolicySetArgs {
+    /// Namespace whose policy is replaced [default: default].
+    #[arg(value_name = "NAMESPACE", id = NAMESPACE_ARGUMENT, conflicts_with = "namespace")]
+    pub(crate) of: Option<String>,
+    /// Use the timeouts of a NIST SP 800-63B-4 assurance level: aal1, aal2 or aal3.
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "NAME")]
+    pub(crate) preset: String,
+    /// Default and maximum idle timeout.
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) idle: Option<Duration>,
+    /// Default and maximum absolute timeout (session lifetime).
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) absolute: Option<Duration>,
+    /// Maximum number of attributes per session.
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) attributes_max: Option<u64>,
+    /// Maximum size of an attribute value, in bytes.
+    #[arg(long, value_name = "BYTES")]
+    pub(crate) value_bytes_max: Option<u64>,
+    /// Maximum encoded size of a session, in bytes.
+    #[arg(long, value_name = "BYTES")]
+    pub(crate) session_bytes_max: Option<u64>,
+    /// Maximum number of sessions per principal; 0 means unlimited.
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) sessions_max: Option<u64>,
+    /// Reject a login that exceeds --sessions-max, instead of revoking the oldest session.
+    #[arg(long, requires = "sessions_max")]
+    pub(crate) refuse: bool,
+    /// Whether to accept session IDs generated by the application's framework.
+    #[arg(long, value_name = "BOOL")]
+    pub(crate) adopted_ids: Option<bool>,
+    /// Also apply the timeouts to existing sessions that were created with longer ones.
+    #[arg(long)]
+    pub(crate) tighten_at_once: bool,
+    /// Consistency level for writes that do not specify one.
+    #[arg(long, value_enum, value_name = "LEVEL")]
+    pub(crate) write_consistency: Option<Level>,
+    /// Consistency level for reads that do not specify one.
+    #[arg(long, value_enum, value_name = "LEVEL")]
+    pub(crate) read_consistency: Option<ReadLevel>,
+    /// Durability for writes that do not specify one.
+    #[arg(long, value_enum, value_name = "LEVEL")]
+    pub(crate) write_durability: Option<DurabilityLevel>,
+    /// Replicas that must acknowledge this policy change [default: local-one].
+    #[arg(long, value_enum)]
+    pub(crate) consistency: Option<Level>,
+    /// When this policy change is flushed to disk [default: buffered].
+    #[arg(long, value_enum)]
+    pub(crate) durability: Option<DurabilityLevel>,
+}

@@ -1,0 +1,104 @@
+//! The layout of the help: commands in groups, and cluster flags only where they apply.
+
+use std::fmt::Write;
+
+use clap::{Arg, Command, CommandFactory};
+use sojourn_toolkit::args::access::HEADING;
+
+use super::Cli;
+
+/// Every visible command, by task.
+pub(super) const GROUPS: [(&str, &[&str]); 7] = [
+    ("Try it locally", &["demo", "up", "link"]),
+    ("Sessions", &["session", "principal", "policy", "watch", "explain", "archive"]),
+    ("Monitoring", &["status", "doctor", "top", "members", "layout"]),
+    ("Cluster management", &["prepare", "context", "node", "region", "size"]),
+    ("Backup and migration", &["backup", "restore", "namespace", "import"]),
+    ("Security", &["access", "audit", "keys"]),
+    ("Testing and shell setup", &["soak", "bench", "completions", "manual"]),
+];
+
+const LOCAL: &[&str] = &["data", "context"];
+
+/// Commands that use only some of the cluster flags, or none.
+const CLUSTER_FLAGS: [(&str, &[&str]); 18] = [
+    ("up", &["data"]),
+    ("bench", &["data"]),
+    ("link", LOCAL),
+    ("node kill", LOCAL),
+    ("node stop", LOCAL),
+    ("node restart", LOCAL),
+    ("node list", LOCAL),
+    ("context", &[]),
+    ("context add", &["endpoints", "ca", "cert", "key"]),
+    ("demo", &[]),
+    ("prepare", &[]),
+    ("size", &[]),
+    ("namespace key", &[]),
+    ("import", &[]),
+    ("access", &[]),
+    ("audit", &[]),
+    ("completions", &[]),
+    ("manual", &[]),
+];
+
+/// A test runs these examples in order, and expects a failure exactly where the comment says "fails".
+pub(super) const EXAMPLES: &str = "\
+Examples (run `sojourn up` first, and these in a second terminal):
+  sojourn status
+  sojourn session create --region eu --principal alice --consistency all
+  sojourn session get ID --region us    # ID is what `create` printed
+  sojourn link isolate eu               # start a network partition
+  sojourn doctor                        # fails once the partition is detected
+  sojourn principal logout alice --region us
+  sojourn session get ID --region eu    # eu has not seen the logout yet
+  sojourn link rejoin eu                # heal the partition
+  sojourn session get ID --region eu    # fails once the logout has arrived
+
+Exit codes: 0 success, 1 failure or failed check, 2 invalid usage, 3 cluster
+unreachable or timed out, 4 rejected by the cluster, 5 applied but not yet
+confirmed as widely as requested.
+
+Run `sojourn help COMMAND` for a command's options and examples.";
+
+/// The parser of the command line.
+pub(crate) fn command() -> Command {
+    let command = Cli::command();
+    let flags: Vec<Arg> =
+        command.get_arguments().filter(|arg| arg.get_help_heading() == Some(HEADING)).cloned().collect();
+    let template = format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}Options:\n{{options}}{{after-help}}",
+        groups(&command)
+    );
+    let command = command.help_template(template);
+    CLUSTER_FLAGS.iter().fold(command, |command, (path, used)| {
+        let path: Vec<&str> = path.split(' ').collect();
+        show_only(command, &path, &flags, used)
+    })
+}
+
+/// clap has no headings for subcommands, so they are listed in the help template.
+fn groups(command: &Command) -> String {
+    let mut text = String::new();
+    for (heading, names) in GROUPS {
+        // Writing to a string cannot fail.
+        let _ = writeln!(text, "{heading}:");
+        for name in names {
+            let about = command.find_subcommand(name).and_then(Command::get_about);
+            let _ = writeln!(text, "  {name:<13}{}", about.map(ToString::to_string).unwrap_or_default());
+        }
+        text.push('\n');
+    }
+    text
+}
+
+/// Hides the unused cluster flags of a subcommand. They stay accepted, because scripts pass them to every command.
+/// A subcommand's own definition of a global flag takes the place of the inherited one.
+fn show_only(command: Command, path: &[&str], flags: &[Arg], used: &[&str]) -> Command {
+    match path.split_first() {
+        Some((name, rest)) => command.mut_subcommand(name, |below| show_only(below, rest, flags, used)),
+        None => {
+            command.args(flags.iter().map(|flag| flag.clone().hide(!used.contains(&flag.get_id().as_str()))))
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! The arguments of every command.
+
+mod audit;
+mod backup;
+mod cluster;
+mod directory;
+mod feed;
+mod grants;
+mod help;
+mod import;
+mod keys;
+mod namespace;
+mod node_change;
+mod prepare;
+mod session;
+mod size;
+
+use std::path::PathBuf;
+
+use clap::{Args, Parser, Subcommand};
+use clap_complete::Shell;
+use sojourn_bench::args::{BenchArgs, EchoArgs};
+use sojourn_bench::soak::args::SoakArgs;
+use sojourn_toolkit::args::access::{AccessArgs, ContextCommand};
+use sojourn_toolkit::output::Format;
+
+pub(crate) use self::audit::AuditCommand;
+pub(crate) use self::backup::{BackupArgs, RestoreArgs};
+pub(crate) use self::cluster::{DemoArgs, LinkCommand, NodeCommand, NodeName, StatusArgs, UpArgs};
+pub(crate) use self::directory::{PolicyArgs, PolicyCommand, PolicySetArgs, PrincipalArgs, PrincipalCommand};
+pub(crate) use self::feed::{ArchiveArgs, ExplainArgs, FeedTeller, WatchArgs};
+pub(crate) use self::grants::AccessCommand;
+pub(crate) use self::help::command;
+pub(crate) use self::import::{ImportCommand, ImportRedisArgs};
+pub(crate) use self::keys::KeysCommand;
+pub(crate) use self::namespace::{AskedArgs, ExportArgs, ImportArgs, NamespaceCommand};
+pub(crate) use self::node_change::{
+    ChangeFlags, DrainArgs, RegionCommand, RemoveArgs, ReplaceArgs, ReweightArgs,
+};
+pub(crate) use self::prepare::PrepareArgs;
+pub(crate) use self::session::{
+    AddArgs, AuthArgs, CreateArgs, GetArgs, ReceiptArgs, RevokeArgs, RotateArgs, SessionArgs, SessionCommand,
+    SetArgs, Target, TouchArgs, UnsetArgs,
+};
+pub(crate) use self::size::SizeArgs;
+
+/// The CLI of Sojourn, an active-active, multi-region session store.
+#[derive(Debug, Parser)]
+#[command(name = "sojourn", version, after_help = help::EXAMPLES, propagate_version = true)]
+pub(crate) struct Cli {
+    /// Output format.
+    #[arg(long, global = true, value_enum, default_value_t = Format::Human)]
+    pub(crate) output: Format,
+    /// Shorthand for --output json.
+    #[arg(long = "json", id = JSON_OUTPUT, global = true)]
+    pub(crate) json: bool,
+    /// Which cluster it is about.
+    #[command(flatten)]
+    pub(crate) access: AccessArgs,
+    /// What to do.
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+/// The name by which clap knows the general --json. A command that has an argument of this name
+/// does not get the general one as well.
+const JSON_OUTPUT: &str = "json_output";
+
+impl Cli {
+    /// How results are printed.
+    pub(crate) fn format(&self) -> Format {
+        if self.json { Format::Json } else { self.output }
+    }
+}
+
+/// What to do.
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Run a multi-region cluster on this machine until Ctrl-C.
+    Up(UpArgs),
+    /// Generate the configuration, keys and certificates for a cluster.
+    Prepare(PrepareArgs),
+    /// Simulate network partitions in a local cluster.
+    #[command(subcommand)]
+    Link(LinkCommand),
+    /// Drain, remove or replace nodes; stop or restart local nodes.
+    #[command(subcommand)]
+    Node(NodeCommand),
+    /// Permanently remove a region.
+    #[command(subcommand)]
+    Region(RegionCommand),
+    /// Save cluster addresses and credentials under a name.
+    #[command(subcommand)]
+    Context(ContextCommand),
+    /// Create, read, update and revoke sessions.
+    Session(SessionArgs),
+    /// List a user's sessions, or log the user out everywhere.
+    Principal(PrincipalArgs),
+    /// Show or set a namespace's timeouts, limits and defaults.
+    Policy(PolicyArgs),
+    /// List, export, import or log out whole namespaces.
+    #[command(subcommand)]
+    Namespace(NamespaceCommand),
+    /// Write an encrypted backup of all namespaces.
+    Backup(BackupArgs),
+    /// Restore backups into a cluster, or verify them.
+    Restore(RestoreArgs),
+    /// Test an access control (grants) file.
+    #[command(subcommand)]
+    Access(AccessCommand),
+    /// Verify that an audit log has not been tampered with.
+    #[command(subcommand)]
+    Audit(AuditCommand),
+    /// Show the keys and certificate expiry of each node.
+    #[command(subcommand)]
+    Keys(KeysCommand),
+    /// Migrate sessions from Redis.
+    #[command(subcommand)]
+    Import(ImportCommand),
+    /// Stream a namespace's session events.
+    Watch(WatchArgs),
+    /// Write the final contents of ended sessions to files.
+    Archive(ArchiveArgs),
+    /// Show a session's writes and the state of each replica.
+    Explain(ExplainArgs),
+    /// Show the state of each node, and any problems.
+    Status(StatusArgs),
+    /// Show live throughput, latency and resource usage per node.
+    #[command(after_help = "Example:\n  sojourn top     # press q to quit")]
+    Top,
+    /// Estimate the nodes, memory, disk and bandwidth for a workload.
+    Size(SizeArgs),
+    /// Diagnose problems: their cause, effect on users and remedy.
+    #[command(after_help = "Example:\n  sojourn doctor     # exits with 1 if it finds a problem")]
+    Doctor,
+    /// List the cluster's members and Raft voters.
+    #[command(after_help = "Examples:\n  sojourn members\n  sojourn members --node eu-1")]
+    Members(NodeName),
+    /// Show which nodes store which partitions.
+    #[command(after_help = "Examples:\n  sojourn layout\n  sojourn layout --node eu-1 --output json")]
+    Layout(NodeName),
+    /// Demonstrate a login, a network partition and a logout.
+    Demo(DemoArgs),
+    /// Run a test load, then verify that no acknowledged write was lost.
+    Soak(SoakArgs),
+    /// Benchmark throughput, latency, CPU, bandwidth and memory.
+    Bench(BenchArgs),
+    /// The bare tonic server that `bench` starts.
+    #[command(hide = true)]
+    BenchEcho(EchoArgs),
+    /// Print a shell completion script.
+    Completions(CompletionsArgs),
+    /// Write the man pages to a directory.
+    Manual(ManualArgs),
+}
+
+/// Arguments of `manual`.
+#[derive(Args, Debug)]
+#[command(after_help = "Example:\n  sojourn manual ~/.local/share/man/man1")]
+pub(crate) struct ManualArgs {
+    /// An existing directory.
+    #[arg(value_name = "DIR")]
+    pub(crate) dir: PathBuf,
+}
+
+/// Arguments of `completions`.
+#[derive(Args, Debug)]
+#[command(
+    after_help = "Example:\n  sojourn completions bash > ~/.local/share/bash-completion/completions/sojourn"
+)]
+pub(crate) struct CompletionsArgs {
+    /// The shell to generate completions for.
+    #[arg(value_enum)]
+    pub(crate) shell: Shell,
+}
+
+#[cfg(test)]
+mod tests;

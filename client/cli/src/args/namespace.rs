@@ -1,0 +1,174 @@
+//! Arguments of `sojourn namespace`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use sojourn_files::quantity::parse_duration;
+use sojourn_toolkit::args::levels::WriteArgs;
+
+/// A namespace, as an argument or by its flag.
+#[derive(Args, Debug)]
+pub(crate) struct NamespaceArgs {
+    /// Namespace to use [default: default].
+    #[arg(value_name = "NAMESPACE", id = NAMESPACE_ARGUMENT)]
+    argument: Option<String>,
+    /// Namespace to use, as an alternative to the argument.
+    #[arg(long = "namespace", value_name = "NAME", id = "namespace", conflicts_with = NAMESPACE_ARGUMENT)]
+    flag: Option<String>,
+}
+
+/// The name by which clap knows a namespace that is no flag.
+pub(super) const NAMESPACE_ARGUMENT: &str = "namespace_argument";
+
+impl NamespaceArgs {
+    /// The one that was named, or the default one.
+    pub(crate) fn name(&self) -> &str {
+        self.argument.as_deref().or(self.flag.as_deref()).unwrap_or("default")
+    }
+}
+
+/// A namespace that must be named: nobody is to log the default one out by leaving a word out.
+#[derive(Args, Debug)]
+#[group(required = true, multiple = false)]
+pub(crate) struct EndedNamespaceArgs {
+    /// Namespace whose sessions are revoked.
+    #[arg(value_name = "NAMESPACE", id = NAMESPACE_ARGUMENT)]
+    argument: Option<String>,
+    /// Namespace whose sessions are revoked, as an alternative to the argument.
+    #[arg(long = "namespace", value_name = "NAME", id = "namespace")]
+    flag: Option<String>,
+}
+
+impl EndedNamespaceArgs {
+    /// The one that was named.
+    pub(crate) fn name(self) -> String {
+        self.argument.or(self.flag).unwrap_or_default()
+    }
+}
+
+/// What to do with a namespace.
+#[derive(Debug, Subcommand)]
+#[command(after_help = "\
+Examples:
+  sojourn namespace list
+  sojourn namespace key -o export.key
+  sojourn namespace export shop -o shop.sojourn --key-file export.key
+  sojourn namespace export --all --dir /var/backups/sojourn --key-file export.key
+  sojourn namespace import shop.sojourn --key-file export.key
+  sojourn namespace logout shop   # permanently revoke all sessions in the namespace
+
+A namespace is a named group of sessions with its own policy. To back up all namespaces with a
+manifest, use `sojourn backup`.")]
+pub(crate) enum NamespaceCommand {
+    /// List all namespaces and their live session counts.
+    #[command(after_help = "Example:\n  sojourn namespace list --region eu")]
+    List(AskedArgs),
+    /// Generate a key file for encrypting exports and backups.
+    #[command(after_help = "\
+Example:
+  sojourn namespace key -o export.key
+
+The file contains a random 256-bit key and is readable only by its owner.")]
+    Key {
+        /// Key file to create; it must not exist yet.
+        #[arg(short, long = "output-file", value_name = "KEY")]
+        out: PathBuf,
+    },
+    /// Export a namespace's sessions, tombstones, policy and principals to an encrypted file.
+    Export(ExportArgs),
+    /// Merge an export file into the cluster.
+    Import(ImportArgs),
+    /// Permanently revoke every session in a namespace, in all regions.
+    #[command(after_help = "\
+Examples:
+  sojourn namespace logout shop
+  sojourn namespace logout shop --wait all   # wait until every region has applied the logout
+
+The exit code is 5 if a region listed in --wait has not applied the logout within --timeout.")]
+    Logout {
+        /// The namespace.
+        #[command(flatten)]
+        namespace: EndedNamespaceArgs,
+        /// How the write is kept.
+        #[command(flatten)]
+        write: WriteArgs,
+        /// Wait until these regions, or all regions, have applied the logout.
+        #[arg(long, value_delimiter = ',', value_name = "all|REGION,...")]
+        wait: Vec<String>,
+        /// Whom to ask.
+        #[command(flatten)]
+        asked: AskedArgs,
+    },
+}
+
+/// Arguments of `export`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  sojourn namespace export shop -o shop.sojourn --key-file export.key
+  sojourn namespace export shop -o shop.sojourn --key-file export.key --region us
+  sojourn namespace export --all --dir /var/backups/sojourn --key-file export.key
+
+With --dir, each file is named after its namespace and the time in UTC, for example
+shop-20261121T210305Z.sojourn. Older files are not deleted. If the named namespace has no data,
+the command fails and writes no file.")]
+pub(crate) struct ExportArgs {
+    /// The namespace.
+    #[command(flatten)]
+    pub(crate) namespace: NamespaceArgs,
+    /// Export every namespace, each to its own file in --dir.
+    #[arg(long, requires = "dir", conflicts_with_all = [NAMESPACE_ARGUMENT, "namespace"])]
+    pub(crate) all: bool,
+    /// Export file to create; it must not exist yet.
+    #[arg(short, long = "output-file", value_name = "FILE", required_unless_present = "dir")]
+    pub(crate) out: Option<PathBuf>,
+    /// Directory for timestamped export files; it is created if necessary.
+    #[arg(long, value_name = "DIR", conflicts_with = "out")]
+    pub(crate) dir: Option<PathBuf>,
+    /// The key, and whom to ask.
+    #[command(flatten)]
+    pub(crate) copy: CopyArgs,
+}
+
+/// Arguments of `import`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  sojourn namespace import shop.sojourn --key-file export.key
+  sojourn --data ./other-cluster namespace import shop.sojourn --key-file export.key
+
+The target must have the same cluster key and ID keys as the cluster that wrote the file. An
+import is idempotent: it keeps newer writes, and it does not restore sessions that the cluster
+knows to be revoked. Import into a new cluster before it serves logins, because records that the
+new cluster has created itself are not overwritten.")]
+pub(crate) struct ImportArgs {
+    /// Export file to import.
+    #[arg(value_name = "FILE")]
+    pub(crate) file: PathBuf,
+    /// The key, and whom to ask.
+    #[command(flatten)]
+    pub(crate) copy: CopyArgs,
+}
+
+/// What an export and an import need alike.
+#[derive(Args, Debug)]
+pub(crate) struct CopyArgs {
+    /// Encryption key file, generated by `sojourn namespace key`.
+    #[arg(long, value_name = "KEY")]
+    pub(crate) key_file: PathBuf,
+    /// Whom to ask.
+    #[command(flatten)]
+    pub(crate) asked: AskedArgs,
+}
+
+/// Whom to ask, and for how long.
+#[derive(Args, Debug)]
+pub(crate) struct AskedArgs {
+    /// Region to send requests to [default: the first that responds].
+    #[arg(long, value_name = "NAME")]
+    pub(crate) region: Option<String>,
+    /// Timeout for each request.
+    #[arg(long, value_parser = parse_duration, default_value = "30s", value_name = "DURATION")]
+    pub(crate) timeout: Duration,
+}

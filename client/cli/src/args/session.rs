@@ -1,0 +1,330 @@
+//! Arguments of `sojourn session`.
+
+use std::time::Duration;
+
+use clap::{Arg, ArgAction, Args, Subcommand};
+use sojourn_files::quantity::parse_duration;
+use sojourn_toolkit::args::levels::{ReadLevel, WriteArgs};
+use sojourn_toolkit::args::shared::Reach;
+
+use super::JSON_OUTPUT;
+
+/// Where and how sessions are reached.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  sojourn session create --region eu --attr theme=dark --idle 30m
+  sojourn session get ID --region us
+  sojourn session set ID cart='{\"tea\":2}' --json
+  sojourn session add ID views=1 --member tags=vip
+  sojourn session touch ID
+  sojourn session rotate ID --principal alice --methods pwd
+  sojourn session revoke ID --reason logout --wait all
+  sojourn session receipt ID --token BASE64 --wait ap
+
+Replace ID with the session ID printed by `create`, or by the latest `rotate`. Pass - as the ID
+to read it from standard input, which keeps it out of process lists.")]
+pub(crate) struct SessionArgs {
+    /// What to do.
+    #[command(subcommand)]
+    pub(crate) command: SessionCommand,
+    /// Where it is asked.
+    #[command(flatten)]
+    pub(crate) reach: Reach,
+    /// Causal token from an earlier response; the request sees at least that state. Has no effect on `create` and `receipt`.
+    #[arg(long, global = true, value_name = "BASE64")]
+    pub(crate) causal_token: Option<String>,
+}
+
+/// What to do with a session.
+#[derive(Debug, Subcommand)]
+pub(crate) enum SessionCommand {
+    /// Create a session and print its ID, which cannot be retrieved later.
+    Create(Box<CreateArgs>),
+    /// Read a session.
+    Get(GetArgs),
+    /// Set attributes.
+    Set(SetArgs),
+    /// Remove attributes.
+    Unset(UnsetArgs),
+    /// Increment counters, and add or remove set members.
+    Add(AddArgs),
+    /// Extend a session's idle timeout.
+    Touch(TouchArgs),
+    /// Replace a session's ID and print the new one.
+    Rotate(RotateArgs),
+    /// Permanently revoke a session in all regions (logout).
+    Revoke(RevokeArgs),
+    /// Show which regions have applied a revocation.
+    Receipt(ReceiptArgs),
+}
+
+/// Which session.
+#[derive(Args, Debug)]
+pub(crate) struct Target {
+    /// Session ID, or - to read it from standard input.
+    #[arg(value_name = "ID", allow_hyphen_values = true)]
+    pub(crate) id: String,
+}
+
+/// Attributes of the first content.
+#[derive(Args, Debug)]
+pub(crate) struct Attributes {
+    /// Set a text attribute; can be repeated.
+    #[arg(long = "attr", value_name = "NAME=TEXT")]
+    pub(crate) text: Vec<String>,
+    /// Set a JSON attribute; can be repeated.
+    #[arg(long = "attr-json", value_name = "NAME=JSON")]
+    pub(crate) json: Vec<String>,
+}
+
+/// Who is logged in.
+#[derive(Args, Debug)]
+pub(crate) struct AuthArgs {
+    /// Log the session in as this principal (a user or a machine).
+    #[arg(long, value_name = "NAME")]
+    pub(crate) principal: Option<String>,
+    /// Authentication assurance level of the login; higher is stronger.
+    #[arg(long, requires = "principal", default_value_t = 1)]
+    pub(crate) level: u32,
+    /// Comma-separated authentication methods of the login, for example pwd,otp.
+    #[arg(long, requires = "principal", value_delimiter = ',', value_name = "NAMES")]
+    pub(crate) methods: Vec<String>,
+    /// Comma-separated roles of the principal.
+    #[arg(long, requires = "principal", value_delimiter = ',', value_name = "NAMES")]
+    pub(crate) roles: Vec<String>,
+    /// Device name to show in `sojourn principal sessions`.
+    #[arg(long, requires = "principal", default_value = "", hide_default_value = true, value_name = "TEXT")]
+    pub(crate) device: String,
+}
+
+/// Arguments of `create`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  sojourn session create --attr theme=dark --idle 30m
+  sojourn session create --principal alice --methods pwd,otp --level 2 --device laptop
+  sojourn session create --attr-json cart='{\"tea\":2}' --consistency local-quorum
+
+A timeout that exceeds the namespace's policy is rejected.")]
+pub(crate) struct CreateArgs {
+    /// The first attributes.
+    #[command(flatten)]
+    pub(crate) attributes: Attributes,
+    /// The first principal.
+    #[command(flatten)]
+    pub(crate) auth: AuthArgs,
+    /// Idle timeout [default: from the policy, or the node configuration].
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) idle: Option<Duration>,
+    /// Absolute timeout (session lifetime) [default: from the policy, or the node configuration].
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) absolute: Option<Duration>,
+    /// How the write is kept.
+    #[command(flatten)]
+    pub(crate) write: WriteArgs,
+}
+
+/// Arguments of `get`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  sojourn session get ID --region us
+  sojourn session get ID --attributes theme,cart    # read only these attributes
+  sojourn session get ID --consistency local-quorum --output json
+  sojourn session get ID --revocations-age-max 3s   # fail if revocations lag by more than 3 s
+
+A read extends the session's idle timeout only with --touch. The revocation lag is how far the
+responding node may be behind on another region's logouts.")]
+pub(crate) struct GetArgs {
+    /// Which.
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// Also extend the idle timeout.
+    #[arg(long)]
+    pub(crate) touch: bool,
+    /// Read only these attributes (comma-separated).
+    #[arg(long, value_delimiter = ',', value_name = "NAMES")]
+    pub(crate) attributes: Vec<String>,
+    /// Replicas to read from [default: from the policy, or local-one].
+    #[arg(long, value_enum)]
+    pub(crate) consistency: Option<ReadLevel>,
+    /// Fail if the revocation lag for any region exceeds this duration.
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) revocations_age_max: Option<Duration>,
+    /// Print the revocation lag for each region.
+    #[arg(long)]
+    pub(crate) revocations_age: bool,
+}
+
+/// Here `--json` has always told of the values, so the general one has another name.
+fn json_output() -> Arg {
+    Arg::new(JSON_OUTPUT)
+        .long("json-output")
+        .action(ArgAction::SetTrue)
+        .help("The same as --output json; in this command, --json sets the value format")
+}
+
+/// Arguments of `set`.
+#[derive(Args, Debug)]
+#[command(arg = json_output(), after_help = "\
+Examples:
+  sojourn session set ID theme=dark
+  sojourn session set ID cart='{\"tea\":2}' --json
+  sojourn session set ID step=2 --if-here step=1   # compare and set
+
+--if-here and --if-absent-here are checked only on the replica that handles the request.
+Concurrent requests to different replicas can both succeed, so do not use them as a lock.")]
+pub(crate) struct SetArgs {
+    /// Which.
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// Attributes to set; values are text unless you pass --json or --base64.
+    #[arg(required = true, value_name = "NAME=VALUE")]
+    pub(crate) attributes: Vec<String>,
+    /// Write only if the attribute has this value on the handling replica; can be repeated.
+    #[arg(long, value_name = "NAME=VALUE")]
+    pub(crate) if_here: Vec<String>,
+    /// Write only if the attribute is absent on the handling replica; can be repeated.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) if_absent_here: Vec<String>,
+    /// Treat the values as JSON documents (for JSON output, use --json-output).
+    #[arg(long, conflicts_with = "base64")]
+    pub(crate) json: bool,
+    /// Treat the values as base64-encoded bytes.
+    #[arg(long)]
+    pub(crate) base64: bool,
+    /// How the write is kept.
+    #[command(flatten)]
+    pub(crate) write: WriteArgs,
+}
+
+/// Arguments of `unset`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Example:
+  sojourn session unset ID theme cart")]
+pub(crate) struct UnsetArgs {
+    /// Which.
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// Names of the attributes to remove.
+    #[arg(required = true, value_name = "NAME")]
+    pub(crate) names: Vec<String>,
+    /// How the write is kept.
+    #[command(flatten)]
+    pub(crate) write: WriteArgs,
+}
+
+/// Arguments of `add`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  sojourn session add ID views=1 stock=-2
+  sojourn session add ID --member tags=vip --remove-member tags=new")]
+pub(crate) struct AddArgs {
+    /// Which.
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// Counters and the amounts to add; a negative amount subtracts.
+    #[arg(value_name = "COUNTER=AMOUNT", required_unless_present_any = ["members", "remove_members"])]
+    pub(crate) counters: Vec<String>,
+    /// Add a member to a set; can be repeated.
+    #[arg(long = "member", value_name = "SET=MEMBER")]
+    pub(crate) members: Vec<String>,
+    /// Remove a member from a set; can be repeated.
+    #[arg(long = "remove-member", value_name = "SET=MEMBER")]
+    pub(crate) remove_members: Vec<String>,
+    /// How the write is kept.
+    #[command(flatten)]
+    pub(crate) write: WriteArgs,
+}
+
+/// Arguments of `touch`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  sojourn session touch ID
+  sojourn session touch ID --idle 2h   # also change the idle timeout
+  sojourn session touch ID --region us --causal-token BASE64
+
+A touch never extends a session beyond its absolute timeout.")]
+pub(crate) struct TouchArgs {
+    /// Which.
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// New idle timeout, clamped to the range that the policy allows [default: unchanged].
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION")]
+    pub(crate) idle: Option<Duration>,
+    /// How the write is kept.
+    #[command(flatten)]
+    pub(crate) write: WriteArgs,
+}
+
+/// Arguments of `rotate`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  sojourn session rotate ID                                   # the old ID stays valid for 30 s
+  sojourn session rotate ID --grace 0s                        # the old ID is rejected immediately
+  sojourn session rotate ID --principal alice --methods pwd   # log in, with no grace period
+
+A rotation also extends the idle timeout. `sojourn watch` and `sojourn explain` report attempts
+to use an old ID after its grace period.")]
+pub(crate) struct RotateArgs {
+    /// Which.
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// Grace period in which the old ID stays valid, up to 10m [default: 30s, or 0s with --principal].
+    #[arg(long, value_parser = parse_duration, value_name = "DURATION", conflicts_with = "principal")]
+    pub(crate) grace: Option<Duration>,
+    /// A login or step-up to make with it.
+    #[command(flatten)]
+    pub(crate) auth: AuthArgs,
+    /// How the write is kept.
+    #[command(flatten)]
+    pub(crate) write: WriteArgs,
+}
+
+/// Arguments of `revoke`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  sojourn session revoke ID --reason logout
+  sojourn session revoke ID --wait all   # wait until every region has applied the revocation
+  sojourn session revoke ID --consistency each-quorum --durability synced
+
+The exit code is 5 if a region listed in --wait has not applied the revocation within --timeout.
+To check again later, pass the printed receipt token to `sojourn session receipt`.")]
+pub(crate) struct RevokeArgs {
+    /// Which.
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// Reason to record with the revocation.
+    #[arg(long, default_value = "logout")]
+    pub(crate) reason: String,
+    /// How the write is kept.
+    #[command(flatten)]
+    pub(crate) write: WriteArgs,
+    /// Wait until these regions, or all regions, have applied the revocation.
+    #[arg(long, value_delimiter = ',', value_name = "all|REGION,...")]
+    pub(crate) wait: Vec<String>,
+}
+
+/// Arguments of `receipt`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Examples:
+  sojourn session receipt ID --token BASE64
+  sojourn session receipt ID --token BASE64 --wait ap --timeout 30s")]
+pub(crate) struct ReceiptArgs {
+    /// Which.
+    #[command(flatten)]
+    pub(crate) target: Target,
+    /// Receipt token printed by `revoke`.
+    #[arg(long, value_name = "BASE64")]
+    pub(crate) token: String,
+    /// Wait until these regions, or all regions, have applied the revocation.
+    #[arg(long, value_delimiter = ',', value_name = "all|REGION,...")]
+    pub(crate) wait: Vec<String>,
+}

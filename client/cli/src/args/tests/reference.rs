@@ -1,0 +1,92 @@
+//! Generates the CLI reference from the help, and checks that the page is current.
+
+use std::fmt::Write;
+
+use clap::{Arg, Command};
+use sojourn_toolkit::args::access::HEADING;
+
+use crate::args::command;
+use crate::args::help::GROUPS;
+
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/cli.md");
+const MARKER: &str = "<!-- Generated from the help. To update: UPDATE_DOCS=1 cargo test --workspace --bin sojourn reference -->\n";
+
+#[test]
+fn the_cli_reference_matches_the_help() {
+    let page = std::fs::read_to_string(PAGE).unwrap();
+    let (introduction, _) = page.split_once(MARKER).unwrap();
+    let current = format!("{introduction}{MARKER}{}", reference());
+    if std::env::var_os("UPDATE_DOCS").is_some() {
+        std::fs::write(PAGE, current).unwrap();
+    } else {
+        assert!(page == current, "docs/reference/cli.md is out of date: {MARKER}");
+    }
+}
+
+fn reference() -> String {
+    let mut root = command().disable_help_subcommand(true);
+    root.build();
+    let mut text = "\n## Commands\n\n| Task | Commands |\n|---|---|\n".to_owned();
+    for (heading, names) in GROUPS {
+        let links: Vec<String> = names.iter().map(|name| format!("[{name}](#sojourn-{name})")).collect();
+        writeln!(text, "| {heading} | {} |", links.join(", ")).unwrap();
+    }
+    text.push_str("| Server | [sojournd](#sojournd) |\n");
+    for name in GROUPS.iter().flat_map(|(_, names)| *names) {
+        section(&mut text, root.find_subcommand(name).unwrap(), &root, &format!("sojourn {name}"));
+    }
+    let mut server = sojourn_node::daemon::command();
+    server.build();
+    section(&mut text, &server, &root, "sojournd");
+    text
+}
+
+fn section(text: &mut String, command: &Command, parent: &Command, path: &str) {
+    let level = if path.split(' ').count() > 2 { "###" } else { "##" };
+    let about = command.get_long_about().or(command.get_about()).unwrap().to_string();
+    writeln!(text, "\n{level} {path}\n\n{}.", about.trim_end_matches('.')).unwrap();
+    if !command.has_subcommands() {
+        writeln!(text, "\n```text\n{}\n```", command.clone().render_usage()).unwrap();
+    }
+
+    // Inherited options are described where they are defined.
+    let is_inherited =
+        |arg: &Arg| arg.is_global_set() && parent.get_arguments().any(|it| it.get_id() == arg.get_id());
+    let is_common = |arg: &Arg| {
+        arg.get_help_heading() == Some(HEADING) || ["help", "version"].contains(&arg.get_id().as_str())
+    };
+    let own =
+        command.get_arguments().filter(|arg| !arg.is_hide_set() && !is_inherited(arg) && !is_common(arg));
+    let rows: String = own.map(|arg| format!("| `{}` | {} |\n", name(arg), description(arg))).collect();
+    if !rows.is_empty() {
+        write!(text, "\n| Argument | Description |\n|---|---|\n{rows}").unwrap();
+    }
+    if let Some(examples) = command.get_after_help() {
+        writeln!(text, "\n```text\n{examples}\n```").unwrap();
+    }
+    for below in command.get_subcommands().filter(|it| !it.is_hide_set() && it.get_name() != "help") {
+        section(text, below, command, &format!("{path} {}", below.get_name()));
+    }
+}
+
+/// The usage line shows whether a positional argument is optional, so the table only names it.
+fn name(arg: &Arg) -> String {
+    let name = arg.to_string();
+    if arg.is_positional() { name.replace(['<', '>', '[', ']'], "") } else { name }
+}
+
+fn description(arg: &Arg) -> String {
+    let help = arg.get_long_help().or(arg.get_help()).unwrap().to_string();
+    let mut text = format!("{}.", help.trim_end_matches('.'));
+    if arg.get_action().takes_values() {
+        let defaults: Vec<_> = arg.get_default_values().iter().map(|value| value.to_string_lossy()).collect();
+        if !defaults.is_empty() && !arg.is_hide_default_value_set() {
+            write!(text, " Default: `{}`.", defaults.join(",")).unwrap();
+        }
+        for value in arg.get_possible_values().iter().filter(|value| !value.is_hide_set()) {
+            let help = value.get_help().map(|help| format!(": {help}")).unwrap_or_default();
+            write!(text, "<br>`{}`{help}", value.get_name()).unwrap();
+        }
+    }
+    text.replace('\n', " ").replace('|', "\\|")
+}

@@ -1,0 +1,43 @@
+//! `sojourn access`.
+
+use serde_json::json;
+use sojourn_node::access::{Grants, METHODS, Role, method, role_of};
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::output::Output;
+
+use crate::args::AccessCommand;
+
+/// Tells what a file of grants says.
+pub(crate) fn run(command: AccessCommand, output: &Output) -> Result<(), CliError> {
+    let AccessCommand::Test { client, method: name, argument, namespace, grants: path } = command;
+    let namespace = argument.or(namespace);
+    let grants =
+        Grants::read(&path).map_err(|error| CliError::Failed(format!("{}: {error}", path.display())))?;
+    let path = method(&name).ok_or_else(|| {
+        let known: Vec<&str> =
+            METHODS.iter().filter_map(|(path, _)| path.rsplit_once('.')).map(|it| it.1).collect();
+        CliError::Usage(format!(
+            "method name {name} is unknown or ambiguous; available methods: {}",
+            known.join(", ")
+        ))
+    })?;
+    let role = role_of(path);
+    let is_allowed = match (role, &namespace) {
+        (None, _) => grants.knows(&client),
+        (Some(Role::Operate), _) => grants.allows(&client, Role::Operate, None),
+        (Some(_), None) => {
+            return Err(CliError::Usage(format!("{name} operates on a namespace; specify one")));
+        }
+        (Some(role), Some(namespace)) => grants.allows(&client, role, Some(namespace)),
+    };
+    let needs = role.map_or("any role", Role::name);
+    output.line(format!("{}: {path} requires {needs}", if is_allowed { "allowed" } else { "denied" }));
+    output.json(&json!({
+        "client": client, "method": path, "namespace": namespace, "role": role.map(Role::name), "allowed": is_allowed,
+    }));
+    if is_allowed {
+        Ok(())
+    } else {
+        Err(CliError::Failed(format!("client {client} is not allowed to call this method")))
+    }
+}

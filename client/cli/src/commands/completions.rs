@@ -1,0 +1,14 @@
+//! `sojourn completions`.
+
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::output::Output;
+
+use crate::args::{self, CompletionsArgs};
+
+/// Prints the completions of a shell.
+pub(crate) fn run(args: &CompletionsArgs, output: &Output) -> Result<(), CliError> {
+    let mut script = Vec::new();
+    clap_complete::generate(args.shell, &mut args::command(), "sojourn", &mut script);
+    output.raw(&script);
+    Ok(())
+}

@@ -1,0 +1,158 @@
+//! `sojourn explain`.
+
+use serde_json::{Value as Json, json};
+use sojourn_client::feed_types::{
+    Comparison, ExplainResponse, KnownWrite, Liveness, ReplicaState, Verdict, WriteKind,
+};
+use sojourn_toolkit::cluster::Place;
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::output::{Output, Table, human_bytes};
+
+use super::{feed, session};
+use crate::args::ExplainArgs;
+use crate::times::{moment, utc};
+
+/// Shows how a session came to be as it is.
+pub(crate) async fn run(place: &Place, args: ExplainArgs, output: &Output) -> Result<(), CliError> {
+    let (namespace, id) = args.session().map_err(CliError::Usage)?;
+    let id = session::session_id_of(id)?;
+    let client = feed::connect(place, &args.teller).await?;
+    let explained = client.explain(namespace, &id).await;
+    let explained = explained.map_err(|error| CliError::from(error).sought_in(namespace, client.region()))?;
+    print(&explained, output);
+    output.json(&to_json(&explained));
+    Ok(())
+}
+
+fn print(explained: &ExplainResponse, output: &Output) {
+    output.line(format!("{} (partition {})", feed::hex(&explained.key), explained.partition));
+    let ends = match explained.liveness() {
+        Liveness::Revoked => "permanently revoked".to_owned(),
+        Liveness::Expired => format!("expired at {}", moment(explained.expires_at_ms)),
+        Liveness::Partial => {
+            "incomplete: the replicas that responded have only part of the session".to_owned()
+        }
+        _ => format!("live; expires at {} if idle", moment(explained.expires_at_ms)),
+    };
+    output.line(format!("{ends}; absolute deadline {}", moment(explained.absolute_deadline_ms)));
+    let mut writes = Table::new(["TIME", "WRITER", "WRITE", "SIZE", "OUTCOME"]);
+    for write in &explained.writes {
+        let when = if write.at_ms > 0 { utc(write.at_ms) } else { "-".to_owned() };
+        writes.row([when, writer(write), what(write), size(write), why(write).to_owned()]);
+    }
+    output.line("");
+    output.table(&writes);
+    let mut replicas = Table::new(["REPLICA", "REGION", "STATE"]);
+    for replica in &explained.replicas {
+        let name = name_or_id(&replica.name, replica.replica_id);
+        replicas.row([name, replica.region.clone(), has(replica).to_owned()]);
+    }
+    output.line("");
+    output.table(&replicas);
+}
+
+fn name_or_id(name: &str, replica_id: u32) -> String {
+    if name.is_empty() { format!("replica {replica_id}") } else { name.to_owned() }
+}
+
+fn writer(write: &KnownWrite) -> String {
+    if write.replica_id == 0 {
+        return "-".to_owned();
+    }
+    let name = name_or_id(&write.replica_name, write.replica_id);
+    if write.region.is_empty() { name } else { format!("{name} ({})", write.region) }
+}
+
+fn what(write: &KnownWrite) -> String {
+    let name = &write.name;
+    match write.kind() {
+        WriteKind::Create => "created".to_owned(),
+        WriteKind::SetAttribute => format!("set {name}"),
+        WriteKind::RemoveAttribute => format!("removed {name}"),
+        WriteKind::Login => "login".to_owned(),
+        WriteKind::Counter if write.seq == 0 => format!("counter {name} (total)"),
+        WriteKind::Counter => format!("counter {name}"),
+        WriteKind::Set if write.seq == 0 => format!("member set {name}"),
+        WriteKind::Set => format!("changed member set {name}"),
+        WriteKind::Touch => "last used".to_owned(),
+        WriteKind::Rotate => "ID rotated".to_owned(),
+        WriteKind::RotateWithoutGrace => "ID rotated with no grace period".to_owned(),
+        WriteKind::Replay => "old ID used".to_owned(),
+        WriteKind::Revoke => format!("revoked: {name}"),
+        WriteKind::Lapse => "content dropped after the idle timeout".to_owned(),
+        WriteKind::EndByPrincipal => format!("revoked through its principal: {name}"),
+        WriteKind::Unspecified => "unknown write type (from a newer release)".to_owned(),
+    }
+}
+
+fn size(write: &KnownWrite) -> String {
+    match write.kind() {
+        WriteKind::SetAttribute => human_bytes(write.size),
+        WriteKind::Set => format!("{} members", write.size),
+        WriteKind::Counter => write.amount.map_or_else(String::new, |amount| format!("{amount:+}")),
+        _ => String::new(),
+    }
+}
+
+fn why(write: &KnownWrite) -> &'static str {
+    match write.verdict() {
+        Verdict::Holds => match write.kind() {
+            WriteKind::Create => "in effect",
+            WriteKind::Touch => "latest known activity",
+            WriteKind::Lapse => "in effect: no replica has later activity",
+            WriteKind::Revoke | WriteKind::EndByPrincipal => "in effect: a revocation is final",
+            _ => "in effect: supersedes all earlier writes",
+        },
+        Verdict::HoldsHigherStamp => "won: latest timestamp among concurrent writes",
+        Verdict::HoldsOverRemoval => "won: a value wins over a concurrent removal",
+        Verdict::HoldsLowerPrivilege => "won: lowest privilege among concurrent logins",
+        Verdict::HoldsFirstLogin => "won: earliest of concurrent logins with equal privilege",
+        Verdict::HoldsWithoutGrace => "won: a rotation with no grace period wins over one that has one",
+        Verdict::LostToRotationWithoutGrace => "lost: a concurrent rotation had no grace period",
+        Verdict::LostLowerStamp => "lost: a concurrent write has a later timestamp",
+        Verdict::LostRemoval => "lost: a concurrent value wins over a removal",
+        Verdict::LostHigherPrivilege => "lost: a concurrent login has lower privilege",
+        Verdict::LostLaterLogin => "lost: a concurrent login with equal privilege was earlier",
+        Verdict::Counts => match write.kind() {
+            WriteKind::Replay => "recorded at most once per minute per node",
+            _ => "merged with the other changes to this field",
+        },
+        Verdict::LostToEnd => "lost: the session has ended",
+        Verdict::Replaced => "overwritten by a later write",
+        Verdict::Unspecified => "unknown outcome (from a newer release)",
+    }
+}
+
+fn has(replica: &ReplicaState) -> &'static str {
+    match replica.comparison() {
+        Comparison::Equal => "up to date",
+        Comparison::Behind => "behind: some writes are missing",
+        Comparison::Missing => "missing or incomplete",
+        Comparison::Unreachable => "unreachable",
+        Comparison::Unspecified => "unknown",
+    }
+}
+
+fn to_json(explained: &ExplainResponse) -> Json {
+    let writes = explained.writes.iter().map(|write| {
+        json!({
+            "kind": write.kind().as_str_name(), "name": write.name, "replica_id": write.replica_id,
+            "replica": write.replica_name, "region": write.region, "incarnation": write.incarnation,
+            "seq": write.seq, "at_ms": write.at_ms, "size": write.size, "amount": write.amount,
+            "verdict": write.verdict().as_str_name(),
+        })
+    });
+    let replicas = explained.replicas.iter().map(|replica| {
+        json!({
+            "replica_id": replica.replica_id, "replica": replica.name, "region": replica.region,
+            "comparison": replica.comparison().as_str_name(),
+        })
+    });
+    json!({
+        "key": feed::hex(&explained.key), "partition": explained.partition,
+        "created_at_ms": explained.created_at_ms, "expires_at_ms": explained.expires_at_ms,
+        "absolute_deadline_ms": explained.absolute_deadline_ms,
+        "liveness": explained.liveness().as_str_name(),
+        "writes": writes.collect::<Vec<_>>(), "replicas": replicas.collect::<Vec<_>>(),
+    })
+}

@@ -1,0 +1,75 @@
+//! `sojourn link`.
+
+use sojourn_toolkit::cluster::control::{Answer, Request, send};
+use sojourn_toolkit::cluster::{ClusterState, LinkReport, Place};
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::output::{Output, Table, human_bytes};
+use sojourn_toolkit::wan::LinkMode;
+
+use crate::args::LinkCommand;
+
+/// Cuts, heals or lists links.
+pub(crate) async fn run(place: &Place, command: LinkCommand, output: &Output) -> Result<(), CliError> {
+    let dir = place.dir()?;
+    for request in requests(&ClusterState::read(dir)?, command)? {
+        send(dir, &request).await?;
+    }
+    if let Answer::Links(links) = send(dir, &Request::Links).await? {
+        print(&links, output);
+    }
+    Ok(())
+}
+
+fn requests(state: &ClusterState, command: LinkCommand) -> Result<Vec<Request>, CliError> {
+    let set = |from: &str, to: &str, one_way, mode| {
+        state.check_region(from)?;
+        state.check_region(to)?;
+        Ok(Request::SetLink { from: from.to_owned(), to: to.to_owned(), one_way, mode })
+    };
+    let set_all = |region: &str, mode| {
+        state.check_region(region)?;
+        state
+            .regions
+            .iter()
+            .filter(|other| *other != region)
+            .map(|other| set(region, other, false, mode))
+            .collect()
+    };
+    match command {
+        LinkCommand::Cut { from, to, one_way, reset } => {
+            Ok(vec![set(&from, &to, one_way, if reset { LinkMode::Reset } else { LinkMode::Cut })?])
+        }
+        LinkCommand::Isolate { region } => set_all(&region, LinkMode::Cut),
+        LinkCommand::Rejoin { region } => set_all(&region, LinkMode::Up),
+        LinkCommand::Heal { from: Some(from), to: Some(to), .. } => {
+            Ok(vec![set(&from, &to, false, LinkMode::Up)?])
+        }
+        LinkCommand::Heal { .. } => Ok(vec![Request::HealAll]),
+        LinkCommand::List => Ok(Vec::new()),
+    }
+}
+
+fn print(links: &[LinkReport], output: &Output) {
+    let mut table = Table::new(["FROM", "TO", "STATE", "LATENCY", "JITTER", "BANDWIDTH", "TRANSFERRED"]);
+    for link in links {
+        let state = match link.mode {
+            LinkMode::Up => "up",
+            LinkMode::Cut => "cut",
+            LinkMode::Reset => "reset",
+        };
+        let bandwidth = link
+            .bandwidth_bytes
+            .map_or_else(|| "unlimited".to_owned(), |bytes| format!("{}/s", human_bytes(bytes)));
+        table.row([
+            link.from.clone(),
+            link.to.clone(),
+            state.to_owned(),
+            format!("{} ms", link.delay_us as f64 / 1000.0),
+            format!("{} ms", link.jitter_us as f64 / 1000.0),
+            bandwidth,
+            human_bytes(link.bytes_total),
+        ]);
+    }
+    output.table(&table);
+    output.json(&links);
+}

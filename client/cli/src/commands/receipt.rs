@@ -1,0 +1,109 @@
+//! Receipts as they are printed, and what to wait for.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value as Json, json};
+use sojourn_client::Receipt;
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::output::Output;
+
+/// The word for every region.
+const ALL: &str = "all";
+
+/// What a revocation waits for.
+pub(super) enum Wait {
+    Nothing,
+    All,
+    Regions(Vec<String>),
+}
+
+impl Wait {
+    pub(super) fn new(regions: Vec<String>) -> Self {
+        match regions.as_slice() {
+            [] => Self::Nothing,
+            [one] if one == ALL => Self::All,
+            _ => Self::Regions(regions),
+        }
+    }
+}
+
+/// Adds what is waited for to a call.
+macro_rules! with_region_wait {
+    ($call:expr, $wait:expr) => {
+        match $wait {
+            $crate::commands::receipt::Wait::Nothing => $call,
+            $crate::commands::receipt::Wait::All => $call.wait_all_regions(),
+            $crate::commands::receipt::Wait::Regions(regions) => $call.wait_regions(regions),
+        }
+    };
+}
+
+pub(super) use with_region_wait;
+
+/// Fails if a region that was waited for has not applied it.
+pub(super) fn check(receipt: &Receipt, waited: &[String]) -> Result<(), CliError> {
+    let is_waited = |region: &&str| waited.iter().any(|it| it == ALL || it == region);
+    let pending: Vec<&str> = receipt.pending().filter(is_waited).collect();
+    if pending.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::Pending(format!(
+        "the revocation was accepted, but is not yet applied in {}",
+        pending.join(", ")
+    )))
+}
+
+/// Where it is applied, for people. Right after a write often no region has confirmed it: then it
+/// is on its way, and nothing is wrong.
+pub(super) fn print(receipt: &Receipt, output: &Output) {
+    let pending: Vec<&str> = receipt.pending().collect();
+    output.line(match receipt.applied().next() {
+        None if !pending.is_empty() => format!("replicating to {}", pending.join(", ")),
+        _ => receipt.to_string(),
+    });
+    output.note(format!("receipt token: {}", STANDARD.encode(receipt.token.as_bytes())));
+}
+
+/// For programs.
+pub(super) fn to_json(receipt: &Receipt) -> Json {
+    let region = |(name, region): (&String, &sojourn_client::RegionReceipt)| {
+        json!({
+            "region": name,
+            "applied": region.applied,
+            "replicas_applied": region.replicas_applied,
+            "replicas": region.replicas,
+        })
+    };
+    json!({
+        "complete": receipt.is_complete(),
+        "regions": receipt.regions.iter().map(region).collect::<Vec<_>>(),
+        "token": STANDARD.encode(receipt.token.as_bytes()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_waited_for_is_checked() {
+        let region = |applied| sojourn_client::RegionReceipt { applied, ..Default::default() };
+        let regions = [("eu".to_owned(), region(true)), ("us".to_owned(), region(false))].into();
+        let receipt = Receipt { regions, ..Receipt::default() };
+        let check =
+            |waited: &[&str]| check(&receipt, &waited.iter().map(|it| (*it).to_owned()).collect::<Vec<_>>());
+        assert!(check(&[]).is_ok() && check(&["eu"]).is_ok());
+        for waited in [&["all"][..], &["us"], &["eu", "us"]] {
+            let message = check(waited).unwrap_err().to_string();
+            assert_eq!(message, "the revocation was accepted, but is not yet applied in us");
+        }
+    }
+
+    #[test]
+    fn all_is_every_region() {
+        let wait = |names: &[&str]| Wait::new(names.iter().map(|name| (*name).to_owned()).collect());
+        assert!(matches!(wait(&[]), Wait::Nothing));
+        assert!(matches!(wait(&["all"]), Wait::All));
+        assert!(matches!(wait(&["eu", "us"]), Wait::Regions(regions) if regions == ["eu", "us"]));
+    }
+}

@@ -1,0 +1,16 @@
+//! `sojourn region`.
+
+use sojourn_toolkit::cluster::Place;
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::output::Output;
+
+use super::members::connect;
+use crate::args::{NodeName, RegionCommand};
+use crate::nodes;
+
+/// Removes a region.
+pub(crate) async fn run(place: &Place, command: RegionCommand, output: &Output) -> Result<(), CliError> {
+    let client = connect(place, &NodeName { node: None }).await?;
+    let RegionCommand::Remove(args) = command;
+    nodes::remove_region(&client, &args, output).await
+}

@@ -1,0 +1,104 @@
+//! A session as it is printed. What applications put into it is shown, because
+//! that is what was asked for; the id and the CSRF secret are not.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Map, Value as Json, json};
+use sojourn_client::{Session, Value};
+use sojourn_toolkit::host;
+use sojourn_toolkit::output::{Output, Table};
+
+use crate::times::{from_now, moment};
+
+/// For people.
+pub(super) fn print(session: &Session, output: &Output) {
+    let mut table = Table::new(["TYPE", "NAME", "VALUE"]);
+    if let Some(auth) = &session.auth {
+        table.row(["auth".into(), "principal".into(), auth.principal.clone()]);
+        table.row(["auth".into(), "level".into(), auth.level.to_string()]);
+        table.row(["auth".into(), "methods".into(), auth.methods.join(",")]);
+        table.row(["auth".into(), "roles".into(), auth.roles.join(",")]);
+    }
+    for (name, value) in &session.attributes {
+        table.row(["attribute".into(), name.clone(), text(value)]);
+    }
+    for (name, value) in &session.counters {
+        table.row(["counter".into(), name.clone(), value.to_string()]);
+    }
+    for (name, members) in &session.sets {
+        let members: Vec<_> = members.iter().map(|member| String::from_utf8_lossy(member)).collect();
+        table.row(["set".into(), name.clone(), members.join(",")]);
+    }
+    let now_ms = host::unix_ms();
+    for (name, at_ms) in [
+        ("created", session.created_at_ms),
+        ("last used", session.last_seen_ms),
+        ("expires if idle", session.expires_at_ms),
+        ("absolute deadline", session.absolute_deadline_ms),
+    ] {
+        table.row(["time".into(), name.into(), format!("{}, {}", moment(at_ms), from_now(at_ms, now_ms))]);
+    }
+    output.table(&table);
+}
+
+/// For programs.
+pub(super) fn to_json(session: &Session) -> Json {
+    let attributes: Map<String, Json> =
+        session.attributes.iter().map(|(name, value)| (name.clone(), value_json(value))).collect();
+    let sets: Map<String, Json> = session
+        .sets
+        .iter()
+        .map(|(name, members)| (name.clone(), members.iter().map(|member| STANDARD.encode(member)).collect()))
+        .collect();
+    let auth = session.auth.as_ref().map(|auth| {
+        json!({
+            "principal": auth.principal, "level": auth.level, "methods": auth.methods,
+            "auth_time_ms": auth.auth_time_ms, "roles": auth.roles,
+        })
+    });
+    json!({
+        "namespace": session.namespace, "created_at_ms": session.created_at_ms,
+        "absolute_deadline_ms": session.absolute_deadline_ms, "idle_timeout_ms": session.idle_timeout_ms,
+        "last_seen_ms": session.last_seen_ms, "expires_at_ms": session.expires_at_ms,
+        "auth": auth, "attributes": attributes, "counters": session.counters, "sets_base64": sets,
+    })
+}
+
+/// A value for people; raw bytes in base64.
+pub(super) fn text(value: &Value) -> String {
+    value.as_str().map_or_else(|| STANDARD.encode(value.as_bytes()), str::to_owned)
+}
+
+/// A value for programs.
+pub(super) fn value_json(value: &Value) -> Json {
+    match value {
+        Value::Text(text) => json!({ "text": text }),
+        Value::Json(document) => document_json(document),
+        Value::Data(bytes) => json!({ "data_base64": STANDARD.encode(bytes) }),
+    }
+}
+
+/// Levels of a document that are printed as JSON: what is printed around it adds a few, and many
+/// readers end at 128.
+const LEVELS_MAX: usize = 100;
+
+/// `json` is the document as far as this program can tell it, else null. Where that is not the text
+/// which was written, `json_text` is.
+fn document_json(document: &str) -> Json {
+    let read = serde_json::from_str(document).ok().filter(|read| levels(read) <= LEVELS_MAX);
+    let read: Json = read.unwrap_or_default();
+    let printed = read.to_string();
+    if printed == document {
+        return json!({ "json": read });
+    }
+    json!({ "json": read, "json_text": document })
+}
+
+fn levels(json: &Json) -> usize {
+    let deepest = match json {
+        Json::Array(elements) => elements.iter().map(levels).max(),
+        Json::Object(members) => members.values().map(levels).max(),
+        _ => return 0,
+    };
+    1 + deepest.unwrap_or_default()
+}

@@ -1,0 +1,93 @@
+//! Which nodes are running and which of them are connected, according to the nodes that respond. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sojourn_toolkit::cluster::NodeView;
+
+/// The replication links that the responding nodes report.
+pub(super) struct Connectivity<'a> {
+    pub(super) views: &'a [NodeView],
+    /// By the two node names in order. A link counts as down if either end says so.
+    links: BTreeMap<(&'a str, &'a str), bool>,
+    /// Nodes that respond, or that a responding node is connected to.
+    running: BTreeSet<&'a str>,
+}
+
+/// The known links between the running nodes of two regions, or within one.
+#[derive(Default)]
+pub(super) struct RegionLinks<'a> {
+    pub(super) up: usize,
+    pub(super) down: Vec<(&'a str, &'a str)>,
+}
+
+impl<'a> Connectivity<'a> {
+    pub(super) fn of(views: &'a [NodeView]) -> Self {
+        let mut links = BTreeMap::new();
+        let mut running = BTreeSet::new();
+        for view in views {
+            let Ok(status) = &view.status else { continue };
+            running.insert(view.node.name.as_str());
+            for peer in &status.peers {
+                *links.entry(ordered(&view.node.name, &peer.name)).or_insert(true) &= peer.connected;
+                if peer.connected {
+                    running.insert(peer.name.as_str());
+                }
+            }
+        }
+        Self { views, links, running }
+    }
+
+    pub(super) fn is_running(&self, view: &NodeView) -> bool {
+        self.running.contains(view.node.name.as_str())
+    }
+
+    /// Whether two nodes are connected. `None` if neither of them responds.
+    pub(super) fn link(&self, one: &'a NodeView, other: &'a NodeView) -> Option<bool> {
+        self.links.get(&ordered(&one.node.name, &other.node.name)).copied()
+    }
+
+    pub(super) fn regions(&self) -> BTreeMap<&'a str, Vec<&'a NodeView>> {
+        let mut regions: BTreeMap<&str, Vec<&NodeView>> = BTreeMap::new();
+        for view in self.views {
+            regions.entry(&view.node.region).or_default().push(view);
+        }
+        regions
+    }
+
+    /// By the two region names in order. Links to a node that is down are left out: that node is their cause.
+    pub(super) fn region_links(&self) -> BTreeMap<(&'a str, &'a str), RegionLinks<'a>> {
+        let running: Vec<&NodeView> = self.views.iter().filter(|view| self.is_running(view)).collect();
+        let mut by_regions: BTreeMap<_, RegionLinks<'_>> = BTreeMap::new();
+        for (at, one) in running.iter().enumerate() {
+            for other in &running[at + 1..] {
+                let Some(is_up) = self.link(one, other) else { continue };
+                let links = by_regions.entry(ordered(&one.node.region, &other.node.region)).or_default();
+                if is_up {
+                    links.up += 1;
+                } else {
+                    links.down.push((&one.node.name, &other.node.name));
+                }
+            }
+        }
+        by_regions
+    }
+
+    /// The groups of running regions between which changes still flow, directly or through another region.
+    pub(super) fn sides(&self) -> Vec<BTreeSet<&'a str>> {
+        let is_running = |nodes: &Vec<&NodeView>| nodes.iter().any(|view| self.is_running(view));
+        let running = self.regions().into_iter().filter(|(_, nodes)| is_running(nodes));
+        let mut sides: Vec<BTreeSet<&str>> = running.map(|(region, _)| BTreeSet::from([region])).collect();
+        for ((one, other), _) in self.region_links().into_iter().filter(|(_, links)| links.up > 0) {
+            let (joined, apart): (Vec<_>, Vec<_>) =
+                sides.into_iter().partition(|side| side.contains(one) || side.contains(other));
+            sides = apart;
+            sides.push(joined.into_iter().flatten().collect());
+        }
+        sides.sort();
+        sides
+    }
+}
+
+fn ordered<'a>(one: &'a str, other: &'a str) -> (&'a str, &'a str) {
+    (one.min(other), one.max(other))
+}

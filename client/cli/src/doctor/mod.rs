@@ -1,0 +1,87 @@
+//! `sojourn doctor`: finds the causes of trouble in a cluster. `status` and `top` show the same findings.
+
+mod connectivity;
+mod finding;
+mod network;
+mod nodes;
+
+use std::time::Duration;
+
+use sojourn_toolkit::cluster::{NodeView, Place, compare_digests, views_of};
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::host;
+use sojourn_toolkit::output::Output;
+
+use self::connectivity::Connectivity;
+pub(crate) use self::finding::{Cause, Finding};
+
+/// How long a node may take to respond.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long writes in flight get to arrive before differing digests are compared again.
+const SETTLE: Duration = Duration::from_secs(2);
+
+/// Checks every node and prints the findings.
+pub(crate) async fn run(place: &Place, output: &Output) -> Result<(), CliError> {
+    let views = views_of(place, TIMEOUT, true).await?;
+    let mut findings = examine(&views, host::unix_ms());
+    // Replicas are expected to differ during a partition or while they catch up, so that is no further cause.
+    let explains = |finding: &Finding| {
+        matches!(
+            finding.cause,
+            Cause::NetworkPartition | Cause::LinksDown | Cause::NotReady | Cause::ReplicationLag
+        )
+    };
+    if !findings.iter().any(explains) && !compare_digests(&views).differing.is_empty() {
+        tokio::time::sleep(SETTLE).await;
+        findings.extend(divergence(&views, &views_of(place, TIMEOUT, true).await?));
+    }
+    output.json(&findings);
+    for finding in &findings {
+        finding.print(output);
+    }
+    match findings.len() {
+        0 => {
+            output.line(format!("✓ no problems found; nodes checked: {}", views.len()));
+            Ok(())
+        }
+        1 => Err(CliError::ChecksFailed("found 1 problem".to_owned())),
+        count => Err(CliError::ChecksFailed(format!("found {count} problems"))),
+    }
+}
+
+/// What one round of status requests shows, most urgent first.
+pub(crate) fn examine(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
+    let mut findings = network::findings(&Connectivity::of(views));
+    findings.extend(nodes::findings(views, now_ms));
+    findings.sort_by_key(|finding| finding.cause);
+    findings
+}
+
+/// Partitions whose replicas differ and have not changed between two rounds. Busy partitions differ all the time.
+fn divergence(before: &[NodeView], after: &[NodeView]) -> Option<Finding> {
+    let digests = |views: &[NodeView], partition: u32| -> Vec<_> {
+        let all = views.iter().flat_map(|view| view.status.iter().flat_map(|status| &status.digests));
+        all.filter(|digest| digest.partition == partition).map(|digest| digest.digest.clone()).collect()
+    };
+    let mut differing = compare_digests(after).differing;
+    differing.retain(|partition, _| digests(before, *partition) == digests(after, *partition));
+    let (partition, sides) = differing.first_key_value()?;
+    let sides: Vec<String> = sides.iter().map(finding::list).collect();
+    let problem = format!(
+        "the replicas of {} partitions differ (partition {partition}: {})",
+        differing.len(),
+        sides.join(" ≠ ")
+    );
+    Some(
+        Finding::new(Cause::ReplicasDiffer, "the cluster", problem)
+            .effect("Reads of these partitions may return different results at different nodes.")
+            .remedy(
+                "Anti-entropy should repair this. If it persists, list the partitions with `sojourn status --digests` \
+                 and check those nodes' logs for disk errors.",
+            ),
+    )
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,125 @@
+//! Findings that nodes report about themselves. Nodes with the same problem share one finding. Pure.
+
+use std::collections::BTreeMap;
+
+use sojourn_client::cluster_types::GetStatusResponse;
+use sojourn_toolkit::cluster::NodeView;
+use sojourn_toolkit::output::human_bytes;
+
+use super::finding::{Cause, Finding, list};
+use crate::times::duration;
+
+/// A larger clock offset is reported, well before a node stops serving because of it.
+const CLOCK_OFFSET_MS: u64 = 100;
+
+/// A certificate that expires sooner than this is reported.
+const CERTIFICATE_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
+
+/// The log and the database grow by about this much before anything is reclaimed.
+const DISK_FREE_BYTES: u64 = 1 << 30;
+
+/// More replication lag than this, on a working link, is reported.
+const LAG_MS: u64 = 5_000;
+
+pub(super) fn findings(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (reason, nodes) in group(views, |status| status.not_ready_reasons.clone()) {
+        findings.push(
+            Finding::new(Cause::NotReady, list(nodes), format!("not ready: {reason}"))
+                .effect("Clients use the other nodes of the region, if there are any.")
+                .remedy("If this persists, check the node's log."),
+        );
+    }
+    findings.extend(measured(views, Cause::ReplicationLag, "replication is lagging", lag).map(|finding| {
+        finding
+            .effect("Writes and logouts reach other replicas late.")
+            .remedy("Check the load with `sojourn top`, and the bandwidth between regions.")
+    }));
+    findings.extend(measured(views, Cause::ClockOffset, "the clock is off", clock_offset).map(|finding| {
+        finding
+            .effect("None yet. By default, a node stops serving at an offset of 500 ms.")
+            .remedy("Check time synchronization, for example with `chronyc tracking`.")
+    }));
+    findings.extend(measured(views, Cause::DiskSpace, "disk space is low", low_disk_space).map(|finding| {
+        finding
+            .effect("Compactions may fail, and a node with a full disk rejects writes.")
+            .remedy("Free space or enlarge the disk.")
+    }));
+    let expiry = |status: &GetStatusResponse| certificate_expiry(status, now_ms);
+    findings.extend(measured(views, Cause::CertificateExpiry, "the certificate expires soon", expiry).map(
+        |finding| {
+            finding
+                .effect("Once it has expired, clients and other nodes cannot connect.")
+                .remedy("Install a renewed certificate.")
+        },
+    ));
+    for (warning, nodes) in group(views, |status| status.warnings.clone()) {
+        // Certificates have their own finding above.
+        if !warning.contains("certificate expires") {
+            findings.push(Finding::new(Cause::NodeWarning, list(nodes), warning));
+        }
+    }
+    findings.extend(mixed_versions(views));
+    findings
+}
+
+/// The responding nodes, by the texts that they report.
+fn group(
+    views: &[NodeView],
+    texts: impl Fn(&GetStatusResponse) -> Vec<String>,
+) -> BTreeMap<String, Vec<&str>> {
+    let mut groups: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for view in views {
+        for text in view.status.iter().flat_map(&texts) {
+            groups.entry(text).or_default().push(&view.node.name);
+        }
+    }
+    groups
+}
+
+/// One finding for all nodes at which `measure` returns a value.
+fn measured(
+    views: &[NodeView],
+    cause: Cause,
+    problem: &str,
+    measure: impl Fn(&GetStatusResponse) -> Option<String>,
+) -> Option<Finding> {
+    let of_node = |view: &NodeView| Some((view.node.name.clone(), measure(view.status.as_ref().ok()?)?));
+    let (nodes, values): (Vec<String>, Vec<String>) = views.iter().filter_map(of_node).unzip();
+    (!nodes.is_empty()).then(|| Finding::new(cause, list(&nodes), format!("{problem} ({})", list(values))))
+}
+
+/// The lag toward a disconnected peer is an effect of the outage or partition, which has its own finding.
+fn lag(status: &GetStatusResponse) -> Option<String> {
+    let lag_ms = status.peers.iter().filter(|peer| peer.connected).map(|peer| peer.lag_ms).max()?;
+    (lag_ms > LAG_MS).then(|| duration(lag_ms))
+}
+
+fn clock_offset(status: &GetStatusResponse) -> Option<String> {
+    let offset_ms = status.clock_offset_ms.unsigned_abs();
+    (offset_ms > CLOCK_OFFSET_MS).then(|| duration(offset_ms))
+}
+
+/// A compaction copies the data before it frees the old copy.
+fn low_disk_space(status: &GetStatusResponse) -> Option<String> {
+    let free_bytes = status.disk_free_bytes?;
+    (free_bytes < status.disk_bytes.max(DISK_FREE_BYTES)).then(|| format!("{} free", human_bytes(free_bytes)))
+}
+
+fn certificate_expiry(status: &GetStatusResponse, now_ms: u64) -> Option<String> {
+    // Older releases report 0.
+    let expires_at_ms = Some(status.certificate_expires_at_ms).filter(|at_ms| *at_ms > 0)?;
+    let left_ms = expires_at_ms.saturating_sub(now_ms);
+    (left_ms < CERTIFICATE_MS).then(|| format!("in {}", duration(left_ms)))
+}
+
+fn mixed_versions(views: &[NodeView]) -> Option<Finding> {
+    let by_version = group(views, |status| vec![status.version.clone()]);
+    let versions: Vec<String> =
+        by_version.iter().map(|(version, nodes)| format!("{version} ({})", list(nodes))).collect();
+    (versions.len() > 1).then(|| {
+        Finding::new(Cause::MixedVersions, "the cluster", format!("mixed versions: {}", versions.join("; ")))
+            .effect("New features may not work until all nodes are upgraded.")
+            .remedy("Finish the rolling upgrade.")
+    })
+}

@@ -1,0 +1,136 @@
+use sojourn_client::cluster_types::{GetStatusResponse, PartitionDigest, PeerStatus};
+use sojourn_toolkit::cluster::NodeEntry;
+
+use super::*;
+
+const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
+const NODES: [&str; 9] = ["ap-1", "ap-2", "ap-3", "eu-1", "eu-2", "eu-3", "us-1", "us-2", "us-3"];
+const VOTERS: [&str; 5] = ["ap-1", "eu-1", "eu-2", "us-1", "us-2"];
+
+/// Nine nodes. Those whose names start with one of `down` are stopped, and `cut` pairs such prefixes.
+fn cluster(down: &[&str], cut: &[(&str, &str)]) -> Vec<NodeView> {
+    let is_down = |name: &str| down.iter().any(|prefix| name.starts_with(prefix));
+    let is_cut = |one: &str, other: &str| cut.iter().any(|(a, b)| one.starts_with(a) && other.starts_with(b));
+    let view = |name: &str| {
+        let peers = NODES.iter().filter(|peer| **peer != name).map(|peer| PeerStatus {
+            name: (*peer).into(),
+            connected: !is_down(peer) && !is_cut(name, peer) && !is_cut(peer, name),
+            ..Default::default()
+        });
+        let status = GetStatusResponse {
+            ready: true,
+            raft_leader: 1,
+            version: "2.0".into(),
+            certificate_expires_at_ms: 365 * DAY_MS,
+            peers: peers.collect(),
+            ..Default::default()
+        };
+        NodeView {
+            node: NodeEntry { name: name.into(), region: name[..2].into(), address: String::new() },
+            is_voter: VOTERS.contains(&name),
+            status: if is_down(name) { Err("refused".into()) } else { Ok(status) },
+        }
+    };
+    NODES.map(view).into()
+}
+
+fn headlines(views: &[NodeView]) -> Vec<String> {
+    examine(views, 0).iter().map(Finding::headline).collect()
+}
+
+fn causes(views: &[NodeView]) -> Vec<Cause> {
+    examine(views, 0).iter().map(|finding| finding.cause).collect()
+}
+
+#[test]
+fn a_healthy_cluster_has_no_findings() {
+    assert_eq!(causes(&cluster(&[], &[])), []);
+}
+
+#[test]
+fn a_partition_is_one_finding() {
+    let isolated = cluster(&[], &[("eu", "us"), ("eu", "ap")]);
+    assert_eq!(headlines(&isolated), ["the cluster: network partition between regions [ap, us] and [eu]"]);
+
+    let relayed = examine(&cluster(&[], &[("eu", "us")]), 0);
+    assert_eq!(relayed.len(), 1);
+    assert!(relayed[0].headline().starts_with("regions eu and us: partial network partition"));
+    assert!(relayed[0].effect.contains("relayed through ap"));
+
+    let one_link = cluster(&[], &[("eu-1", "eu-3")]);
+    assert_eq!(headlines(&one_link), ["region eu: 1 of 3 links between nodes are down: eu-1 to eu-3"]);
+}
+
+#[test]
+fn links_to_stopped_nodes_are_no_partition() {
+    assert_eq!(causes(&cluster(&["eu"], &[])), [Cause::RegionUnreachable]);
+    assert_eq!(
+        headlines(&cluster(&["eu-1", "eu-3"], &[])),
+        ["eu-1, eu-3: 2 of 3 nodes in region eu unreachable (eu-1: refused)"]
+    );
+}
+
+#[test]
+fn a_region_that_only_this_machine_cannot_reach_is_not_down() {
+    let mut views = cluster(&[], &[]);
+    for view in views.iter_mut().filter(|view| view.node.region != "ap") {
+        view.status = Err("timed out".into());
+    }
+    assert_eq!(causes(&views), [Cause::StatusUnavailable]);
+}
+
+#[test]
+fn a_lost_majority_is_found_although_nodes_still_name_a_leader() {
+    let lost = headlines(&cluster(&["eu", "us-1"], &[]));
+    let expected =
+        "the cluster: no Raft majority: only 2 of 5 voters are connected; unreachable: eu-1, eu-2, us-1";
+    assert_eq!(lost.last().unwrap(), expected);
+
+    let split = cluster(&[], &[("eu", "us"), ("eu", "ap"), ("ap", "us")]);
+    assert_eq!(causes(&split), [Cause::NetworkPartition, Cause::NoRaftMajority]);
+
+    let mut electing = cluster(&[], &[]);
+    electing.iter_mut().for_each(|view| view.status.as_mut().unwrap().raft_leader = 0);
+    assert_eq!(causes(&electing), [Cause::NoRaftLeader]);
+}
+
+#[test]
+fn nodes_with_the_same_problem_share_a_finding() {
+    let two = |edit: fn(&mut GetStatusResponse)| {
+        let mut views = cluster(&[], &[]);
+        views[..2].iter_mut().for_each(|view| edit(view.status.as_mut().unwrap()));
+        headlines(&views)
+    };
+    assert_eq!(two(|it| it.clock_offset_ms = -120), ["ap-1, ap-2: the clock is off (120 ms, 120 ms)"]);
+    assert_eq!(
+        two(|it| it.certificate_expires_at_ms = 9 * DAY_MS),
+        ["ap-1, ap-2: the certificate expires soon (in 9 days, in 9 days)"]
+    );
+    assert_eq!(
+        two(|it| (it.disk_bytes, it.disk_free_bytes) = (5 << 30, Some(4 << 30))),
+        ["ap-1, ap-2: disk space is low (4.0 GiB free, 4.0 GiB free)"]
+    );
+    assert_eq!(two(|it| it.not_ready_reasons = vec!["starting".into()]), ["ap-1, ap-2: not ready: starting"]);
+    assert_eq!(two(|it| it.warnings = vec!["wrong key".into()]), ["ap-1, ap-2: wrong key"]);
+    assert!(two(|it| it.peers[0].lag_ms = 6_000)[0].starts_with("ap-1, ap-2: replication is lagging"));
+    assert!(
+        two(|it| it.version = "1.0".into())[0]
+            .starts_with("the cluster: mixed versions: 1.0 (ap-1, ap-2); 2.0")
+    );
+}
+
+#[test]
+fn only_a_lasting_difference_is_divergence() {
+    let with = |first: &'static str| {
+        let mut views = cluster(&[], &[]);
+        for (view, digest) in views.iter_mut().zip([first, "x", "x"]) {
+            view.status.as_mut().unwrap().digests =
+                vec![PartitionDigest { partition: 7, digest: digest.into(), records: 1 }];
+        }
+        views
+    };
+    assert_eq!(divergence(&with("a"), &with("x")), None);
+    assert_eq!(divergence(&with("a"), &with("b")), None);
+    let lasting = divergence(&with("a"), &with("a")).unwrap();
+    assert!(lasting.problem.ends_with("(partition 7: ap-1 ≠ ap-2, ap-3)"), "{lasting:?}");
+}

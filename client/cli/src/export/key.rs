@@ -1,0 +1,57 @@
+//! The key file.
+
+use std::fs::OpenOptions;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use rand::Rng;
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::host;
+
+use super::error::{FileError, of_file};
+
+/// 32 secret bytes.
+pub(crate) struct ExportKey(pub(super) [u8; 32]);
+
+impl ExportKey {
+    /// Makes a key file that only its owner may read.
+    pub(crate) fn create(path: &Path) -> Result<(), FileError> {
+        let bytes = random();
+        let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+        file.write_all(format!("{text}\n").as_bytes())?;
+        Ok(file.sync_all()?)
+    }
+
+    /// Authenticates the manifest of a backup.
+    pub(crate) fn manifest_mac(&self, manifest: &[u8]) -> blake3::Hash {
+        blake3::keyed_hash(&blake3::derive_key("sojourn 2026-12 backup manifest v1", &self.0), manifest)
+    }
+
+    /// Reads a key file.
+    pub(crate) fn read(path: &Path) -> Result<Self, FileError> {
+        let text = sojourn_files::text::read(path)?;
+        let digits = text.trim().as_bytes();
+        let mut bytes = [0; 32];
+        if digits.len() != 2 * bytes.len() {
+            return Err(FileError::MalformedKey);
+        }
+        for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
+            let digits =
+                std::str::from_utf8(pair).ok().filter(|pair| pair.bytes().all(|it| it.is_ascii_hexdigit()));
+            let read = digits.and_then(|pair| u8::from_str_radix(pair, 16).ok());
+            *byte = read.ok_or(FileError::MalformedKey)?;
+        }
+        Ok(Self(bytes))
+    }
+}
+
+/// Reads the key file of a command.
+pub(crate) fn read_key(path: &Path) -> Result<ExportKey, CliError> {
+    ExportKey::read(path).map_err(|error| of_file("cannot use the key file", path, error))
+}
+
+pub(super) fn random() -> [u8; 32] {
+    host::random().random()
+}

@@ -1,0 +1,114 @@
+//! Exports one namespace into a file.
+
+use std::io::BufWriter;
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use sojourn_client::export_types::{ExportChunk, FileHeader};
+use sojourn_client::{Client, Export};
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::host;
+use sojourn_toolkit::output::Output;
+use sojourn_toolkit::progress::Progress;
+
+use super::error::{FileError, of_file};
+use super::file::ExportWriter;
+use super::key::ExportKey;
+
+/// What an export wrote.
+#[derive(Serialize)]
+pub(crate) struct Exported {
+    pub(crate) namespace: String,
+    pub(crate) file: PathBuf,
+    #[serde(flatten)]
+    pub(crate) counts: Counts,
+}
+
+/// The records of a file.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct Counts {
+    /// Live sessions, principals and the policy.
+    pub(crate) records: u64,
+    pub(crate) tombstones: u64,
+    /// Left out, because the node held them only in part.
+    pub(crate) incomplete: u64,
+}
+
+impl Counts {
+    pub(super) fn add(&mut self, chunk: &ExportChunk) {
+        let tombstones = chunk.records.iter().filter(|record| record.is_tombstone).count();
+        self.records += (chunk.records.len() - tombstones) as u64;
+        self.tombstones += tombstones as u64;
+        self.incomplete += chunk.incomplete;
+    }
+}
+
+/// None, and no file, if there is nothing of the namespace.
+pub(crate) async fn export_one(
+    client: &Client,
+    namespace: &str,
+    out: &Path,
+    key: &ExportKey,
+    output: &Output,
+) -> Result<Option<Exported>, CliError> {
+    let mut export = client.export(namespace).with_tombstones();
+    let broken = |error| of_file("cannot write", out, error);
+    // Beside the file, and given its name once it is whole.
+    let dir = out.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let part = tempfile::NamedTempFile::new_in(dir)
+        .map_err(|error| CliError::file("cannot write to", dir, error))?;
+    let first = export.next().await?.unwrap_or_default();
+    let header = FileHeader {
+        namespace: namespace.to_owned(),
+        began_at_ms: host::unix_ms(),
+        lineage: first.lineage.clone(),
+        fingerprint: first.fingerprint.clone(),
+        ..FileHeader::default()
+    };
+    let mut file = ExportWriter::begin(BufWriter::new(part), key, header).map_err(broken)?;
+    let counts = write_all(&mut export, first, &mut file, output).await.map_err(|error| match error {
+        WriteError::Cluster(error) => error.into(),
+        WriteError::File(error) => broken(error),
+    })?;
+    if counts == Counts::default() {
+        return Ok(None);
+    }
+    let part =
+        file.finish().map_err(broken)?.into_inner().map_err(|error| broken(error.into_error().into()))?;
+    part.as_file().sync_all().map_err(|error| broken(error.into()))?;
+    part.persist_noclobber(out).map_err(|error| broken(error.error.into()))?;
+    let incomplete = counts.incomplete;
+    if incomplete > 0 {
+        output.note(format!(
+            "{incomplete} sessions were skipped because the responding nodes have only part of their data; \
+             try again"
+        ));
+    }
+    Ok(Some(Exported { namespace: namespace.to_owned(), file: out.to_owned(), counts }))
+}
+
+enum WriteError {
+    Cluster(sojourn_client::Error),
+    File(FileError),
+}
+
+async fn write_all<W: std::io::Write>(
+    export: &mut Export,
+    first: ExportChunk,
+    file: &mut ExportWriter<W>,
+    output: &Output,
+) -> Result<Counts, WriteError> {
+    let progress = Progress::new(output);
+    let mut counts = Counts::default();
+    let mut next = Some(first);
+    while let Some(chunk) = next {
+        counts.add(&chunk);
+        if !chunk.records.is_empty() {
+            file.write(&chunk).map_err(WriteError::File)?;
+        }
+        let (done, all) = export.progress();
+        progress.step(format!("partition {done} of {all}, {} records", counts.records + counts.tombstones));
+        next = export.next().await.map_err(WriteError::Cluster)?;
+    }
+    Ok(counts)
+}

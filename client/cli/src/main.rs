@@ -1,0 +1,117 @@
+//! The `sojourn` command-line tool.
+//!
+//! `args` defines the arguments, and [`run`] dispatches each command to its module. Simple commands are in
+//! `commands`, and larger ones have their own directory. The binary also contains the server: when invoked under the
+//! name `sojournd`, it runs as a node, so `sojourn up` does not need a second binary.
+//!
+//! # Invariants
+//! - Commands reach a cluster through `sojourn_client`, like any other application.
+//! - Results go through `Output`, which prints either text or JSON. Each kind of `CliError` has one exit code.
+
+mod args;
+mod backup;
+mod commands;
+mod demo;
+mod doctor;
+mod export;
+mod nodes;
+mod prepare;
+mod size;
+mod times;
+mod top;
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::FromArgMatches;
+use clap::error::{ContextKind, ContextValue};
+use sojourn_bench::soak;
+use sojourn_toolkit::args::access::Named;
+use sojourn_toolkit::cluster::Place;
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::output::Output;
+
+use self::args::{Cli, Command, ImportCommand};
+
+/// When the binary is invoked under this name, it runs as a node.
+const NODE_BINARY_NAME: &str = "sojournd";
+
+/// The same allocator as in `sojournd`, because this binary can run as a node.
+#[cfg(target_os = "linux")]
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
+fn main() -> ExitCode {
+    let invoked_as = std::env::args_os().next().unwrap_or_default();
+    if Path::new(&invoked_as).file_name().is_some_and(|name| name == NODE_BINARY_NAME) {
+        return sojourn_node::daemon::main();
+    }
+    let matches = args::command().try_get_matches().unwrap_or_else(|error| without_credentials(error).exit());
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let output = Output::new(cli.format());
+    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => return report(&output, &CliError::io("cannot start the runtime", error)),
+    };
+    let named = cli.access.named(&matches).map_err(CliError::Usage);
+    let outcome = named.and_then(|named| runtime.block_on(run(cli, named, &output)));
+    // A proxy or a stream may still be waiting for bytes that never come.
+    runtime.shutdown_background();
+    match outcome {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => report(&output, &error),
+    }
+}
+
+/// Usage errors quote the argument, which may be a URL with a password.
+fn without_credentials(mut error: clap::Error) -> clap::Error {
+    for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
+        if let Some(ContextValue::String(text)) = error.get(kind) {
+            error.insert(kind, ContextValue::String(sojourn_net::hide_credentials(text)));
+        }
+    }
+    error
+}
+
+fn report(output: &Output, error: &CliError) -> ExitCode {
+    output.error(error);
+    ExitCode::from(error.exit_code())
+}
+
+async fn run(cli: Cli, named: Option<Named>, output: &Output) -> Result<(), CliError> {
+    let access = cli.access;
+    let place = || Place::find(&access, named);
+    match cli.command {
+        Command::Up(args) => commands::up::run(&access.data_dir(), args, output).await,
+        Command::Prepare(args) => prepare::run(&args, output),
+        Command::Link(command) => commands::link::run(&place()?, command, output).await,
+        Command::Node(command) => commands::node::run(&place()?, command, output).await,
+        Command::Region(command) => commands::region::run(&place()?, command, output).await,
+        Command::Context(command) => commands::context::run(&access, command, output),
+        Command::Session(args) => commands::session::run(&place()?, args, output).await,
+        Command::Principal(args) => commands::principal::run(&place()?, args, output).await,
+        Command::Policy(args) => commands::policy::run(&place()?, args, output).await,
+        Command::Namespace(command) => commands::namespace::run(&place()?, command, output).await,
+        Command::Backup(args) => backup::backup(&place()?, args, output).await,
+        Command::Restore(args) => backup::restore(place, args, output).await,
+        Command::Watch(args) => commands::watch::run(&place()?, args, output).await,
+        Command::Access(command) => commands::access::run(command, output),
+        Command::Audit(command) => commands::audit::run(command, output),
+        Command::Keys(command) => commands::keys::run(&place()?, command, output).await,
+        Command::Import(ImportCommand::Redis(args)) => commands::import_redis::run(args, output).await,
+        Command::Archive(args) => commands::archive::run(&place()?, args, output).await,
+        Command::Explain(args) => commands::explain::run(&place()?, args, output).await,
+        Command::Status(args) => commands::status::run(&place()?, args, output).await,
+        Command::Top => top::run(&place()?, output).await,
+        Command::Size(args) => size::run(&args, output),
+        Command::Doctor => doctor::run(&place()?, output).await,
+        Command::Members(args) => commands::members::run(&place()?, &args, output).await,
+        Command::Layout(args) => commands::layout::run(&place()?, &args, output).await,
+        Command::Demo(args) => demo::run(args, output).await,
+        Command::Soak(args) => soak::run(&place()?, args, output).await,
+        Command::Bench(args) => sojourn_bench::run(access.data.as_deref(), args, output).await,
+        Command::BenchEcho(args) => sojourn_bench::echo::run(args, output).await,
+        Command::Completions(args) => commands::completions::run(&args, output),
+        Command::Manual(args) => commands::manual::run(&args),
+    }
+}

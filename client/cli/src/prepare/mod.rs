@@ -1,0 +1,168 @@
+//! `sojourn prepare`: all files that the machines of a new cluster need.
+
+mod files;
+
+use std::fs;
+
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use sojourn_net::{check_address, split_address};
+use sojourn_node::security::identity::valid_name;
+use sojourn_toolkit::error::CliError;
+use sojourn_toolkit::output::Output;
+
+use self::files::Folder;
+use super::args::PrepareArgs;
+
+/// Where nodes listen if nobody says otherwise.
+const PORT: u16 = 7001;
+
+/// Nodes that others join through. The founder waits for word of more than half of the others.
+const SEEDS_MAX: usize = 5;
+
+/// A cluster as it was prepared.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Cluster {
+    cluster_id: String,
+    nodes: Vec<Node>,
+}
+
+/// One of its nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Node {
+    name: String,
+    region: String,
+    /// `host:port` where others reach it.
+    address: String,
+}
+
+impl Node {
+    fn parse(text: &str) -> Result<Self, String> {
+        let wrong =
+            || format!("invalid node {text:?}: expected REGION/NAME=HOST, for example eu/eu-1=eu-1.example");
+        let (identity, host) = text.split_once('=').ok_or_else(wrong)?;
+        let (region, name) = identity.split_once('/').ok_or_else(wrong)?;
+        if !valid_name(region) || !valid_name(name) {
+            return Err(format!("invalid name in {identity:?}: use 1 to 64 characters from [a-z0-9_.-]"));
+        }
+        let is_whole = split_address(host).is_some();
+        let address = if is_whole { host.to_owned() } else { format!("{host}:{PORT}") };
+        check_address(&address).map_err(|allowed| format!("invalid host {host:?}; allowed: {allowed}"))?;
+        Ok(Self { name: name.to_owned(), region: region.to_owned(), address })
+    }
+
+    fn host(&self) -> &str {
+        split_address(&self.address).map_or(&self.address, |(host, _)| host)
+    }
+}
+
+impl Cluster {
+    /// The first node of each region, and then others: of these a node that joins needs one.
+    fn seeds(&self) -> Vec<&str> {
+        let is_first = |at: usize| self.nodes[..at].iter().all(|node| node.region != self.nodes[at].region);
+        let (first, others): (Vec<usize>, Vec<usize>) = (0..self.nodes.len()).partition(|at| is_first(*at));
+        first.into_iter().chain(others).take(SEEDS_MAX).map(|at| self.nodes[at].address.as_str()).collect()
+    }
+
+    fn add(&mut self, nodes: &[Node]) -> Result<(), String> {
+        for node in nodes {
+            if let Some(known) = self.nodes.iter().find(|known| known.name == node.name) {
+                return Err(format!("node {} already exists, at {}", known.name, known.address));
+            }
+            self.nodes.push(node.clone());
+        }
+        Ok(())
+    }
+}
+
+/// Writes the files, and says what to do with them.
+pub(crate) fn run(args: &PrepareArgs, output: &Output) -> Result<(), CliError> {
+    check_address(&args.operations_listen).map_err(|allowed| {
+        CliError::Usage(format!("invalid --operations-listen address; allowed: {allowed}"))
+    })?;
+    let added: Vec<Node> =
+        args.nodes.iter().map(|text| Node::parse(text)).collect::<Result<_, _>>().map_err(CliError::Usage)?;
+    let folder = Folder::new(&args.dir);
+    let before = folder.cluster()?;
+    if added.is_empty() && !(args.renew && before.is_some()) {
+        let why = if before.is_some() {
+            "specify a node to add, or use --renew"
+        } else {
+            "specify the cluster's nodes, each as REGION/NAME=HOST"
+        };
+        return Err(CliError::Usage(why.to_owned()));
+    }
+    let is_new = before.is_none();
+    let mut cluster = match before {
+        Some(cluster) => cluster,
+        None => Cluster { cluster_id: cluster_id(args)?, nodes: Vec::new() },
+    };
+    cluster.add(&added).map_err(CliError::Usage)?;
+    folder.write(&cluster, &added, args)?;
+
+    let dir = args.dir.display();
+    let written = if args.renew { &cluster.nodes } else { &added };
+    for node in written {
+        output.line(format!("Copy {dir}/nodes/{} to /etc/sojourn on {}", node.name, node.host()));
+    }
+    output.line(format!("Give your applications the client certificate in {dir}/clients/application"));
+    if is_new {
+        output.line("");
+        output.line("Then start sojournd on each machine, in any order, and run:");
+        output.line(format!(
+            "  sojourn context add {id} --ca {dir}/clients/operator/ca.pem --cert {dir}/clients/operator/client.pem \
+             --key {dir}/clients/operator/client.key --endpoints {endpoints}",
+            id = cluster.cluster_id,
+            endpoints = cluster.seeds().join(","),
+        ));
+        output.line("  sojourn status");
+    }
+    output.json(&json!({ "cluster_id": cluster.cluster_id, "nodes": written }));
+    Ok(())
+}
+
+/// After the folder.
+fn cluster_id(args: &PrepareArgs) -> Result<String, CliError> {
+    fs::create_dir_all(&args.dir)
+        .map_err(|error| CliError::file("cannot create directory", &args.dir, error))?;
+    let dir = args.dir.canonicalize().map_err(|error| CliError::file("cannot open", &args.dir, error))?;
+    let name = dir.file_name().and_then(|name| name.to_str()).filter(|name| valid_name(name));
+    name.map(str::to_owned).ok_or_else(|| {
+        let why =
+            "the directory name becomes the cluster ID, so it must be 1 to 64 characters from [a-z0-9_.-]";
+        CliError::Usage(why.to_owned())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn node(text: &str) -> Node {
+        Node::parse(text).unwrap()
+    }
+
+    #[test]
+    fn nodes_are_read_as_people_write_them() {
+        assert_eq!(node("eu/eu-1=eu-1.example").address, "eu-1.example:7001");
+        assert_eq!(node("eu/eu-1=10.0.0.1:9000").address, "10.0.0.1:9000");
+        assert_eq!(
+            (node("eu/eu-1=[::1]").address.as_str(), node("eu/eu-1=[::1]").host()),
+            ("[::1]:7001", "::1")
+        );
+        for wrong in
+            ["eu-1", "eu/eu-1", "eu-1=host", "EU/eu-1=host", "eu/eu-1=", "eu/eu-1=::1", "eu/eu-1=a b"]
+        {
+            Node::parse(wrong).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn every_region_has_a_seed_and_no_name_comes_twice() {
+        let mut cluster = Cluster { cluster_id: "prod".into(), nodes: Vec::new() };
+        let nodes = ["eu/a=a", "eu/b=b", "us/c=c", "ap/d=d", "ap/e=e", "ap/f=f"].map(node);
+        cluster.add(&nodes).unwrap();
+        assert_eq!(cluster.seeds(), ["a:7001", "c:7001", "d:7001", "b:7001", "e:7001"]);
+        cluster.add(&nodes[..1]).unwrap_err();
+    }
+}

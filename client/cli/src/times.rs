@@ -1,0 +1,93 @@
+//! Times as people read them: moments in UTC, and how far they are from now.
+
+use time::UtcDateTime;
+
+/// "2026-11-21T21:03:05.017Z" of milliseconds since the Unix epoch.
+pub(crate) fn utc(unix_ms: u64) -> String {
+    let ((year, month, day), (hour, minute, second)) = date_and_time(unix_ms);
+    let ms = unix_ms % 1_000;
+    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
+}
+
+/// "2026-11-21 21:03:05 UTC", for people.
+pub(crate) fn moment(unix_ms: u64) -> String {
+    let ((year, month, day), (hour, minute, second)) = date_and_time(unix_ms);
+    format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
+}
+
+/// "20261121T210305Z", for names of files.
+pub(crate) fn stamp(unix_ms: u64) -> String {
+    let ((year, month, day), (hour, minute, second)) = date_and_time(unix_ms);
+    format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z")
+}
+
+/// "29 min", "11 h 59 min": the largest unit of which there are two at least, and what is left of
+/// hours and days in the next one; rounded down.
+pub(crate) fn duration(ms: u64) -> String {
+    const UNITS: [(&str, u64); 5] =
+        [("days", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1_000), ("ms", 1)];
+    let largest = UNITS.iter().position(|(_, unit_ms)| ms >= 2 * unit_ms).unwrap_or(UNITS.len() - 1);
+    let (unit, unit_ms) = UNITS[largest];
+    let whole = format!("{} {unit}", ms / unit_ms);
+    match UNITS[largest..] {
+        [("days" | "h", _), (next, next_ms), ..] if ms % unit_ms >= next_ms => {
+            format!("{whole} {} {next}", ms % unit_ms / next_ms)
+        }
+        _ => whole,
+    }
+}
+
+/// "in 29 min", "3 h ago", "now".
+pub(crate) fn from_now(at_ms: u64, now_ms: u64) -> String {
+    match at_ms.abs_diff(now_ms) {
+        0..1_000 => "now".to_owned(),
+        away_ms if at_ms > now_ms => format!("in {}", duration(away_ms)),
+        away_ms => format!("{} ago", duration(away_ms)),
+    }
+}
+
+/// Converts Unix milliseconds to a UTC date and time of day. Later times than the calendar supports become its last day.
+fn date_and_time(unix_ms: u64) -> ((i32, u8, u8), (u8, u8, u8)) {
+    let seconds = i64::try_from(unix_ms / 1_000).ok();
+    let utc = seconds
+        .and_then(|seconds| UtcDateTime::from_unix_timestamp(seconds).ok())
+        .unwrap_or(UtcDateTime::MAX);
+    ((utc.year(), utc.month().into(), utc.day()), utc.as_hms())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn known_times() {
+        assert_eq!(utc(0), "1970-01-01T00:00:00.000Z");
+        assert_eq!(utc(951_782_400_000), "2000-02-29T00:00:00.000Z");
+        assert_eq!(utc(1_735_689_599_999), "2024-12-31T23:59:59.999Z");
+        assert_eq!(utc(4_107_542_400_000), "2100-03-01T00:00:00.000Z");
+        assert_eq!(moment(1_735_689_599_999), "2024-12-31 23:59:59 UTC");
+        assert_eq!(stamp(1_735_689_599_999), "20241231T235959Z");
+        assert!(!utc(u64::MAX).is_empty());
+    }
+
+    #[test]
+    fn durations_are_in_the_largest_unit_that_tells_enough() {
+        let told = [
+            (0, "0 ms"),
+            (1_999, "1999 ms"),
+            (2_000, "2 s"),
+            (119_999, "119 s"),
+            (1_799_999, "29 min"),
+            (7_200_000, "2 h"),
+            (43_199_999, "11 h 59 min"),
+            (172_800_000, "2 days"),
+            (270_000_000, "3 days 3 h"),
+        ];
+        for (ms, words) in told {
+            assert_eq!(duration(ms), words);
+        }
+        assert_eq!(from_now(2_000_000, 200_000), "in 30 min");
+        assert_eq!(from_now(200_000, 2_000_000), "30 min ago");
+        assert_eq!(from_now(200_999, 200_000), "now");
+    }
+}

@@ -1,0 +1,173 @@
+//! Access tokens between regions: made, checked without a node, and of no use after a logout.
+
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::digest::{SHA256, digest};
+use serde_json::{Value, json};
+use sojourn_client::{Auth, Changes, Error, KeyProof, TokenRefused, WatchKind};
+use sojourn_proto::token::v1::IntrospectRequest;
+use sojourn_proto::token::v1::token_service_client::TokenServiceClient;
+
+use crate::harness::{Cluster, eventually};
+
+#[path = "../../../src/tokens/sender.rs"]
+mod sender;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_of_one_region_is_good_in_another_until_its_session_ends() {
+    let cluster = Cluster::up("eu,us", 1);
+    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+    let auth = || Changes::new().auth(Auth::new("ada").level(2));
+    let verifier = us.token_verifier("shop", "orders").await.unwrap();
+    let nobody = eu.create("shop").await.unwrap();
+    let refused = eu.access_token("shop", &nobody.id, "orders").await;
+    assert!(matches!(refused, Err(Error::LoginNeeded(_))), "{refused:?}");
+
+    let session = eu.create("shop").changes(auth()).await.unwrap();
+    let token = eu.access_token("shop", &session.id, "orders").await.unwrap().token;
+    let claims = verifier.verify(&token).unwrap();
+    assert_eq!((claims.sub.as_str(), claims.acr.as_str()), ("ada", "2"));
+    let elsewhere = us.token_verifier("shop", "invoices").await.unwrap();
+    assert_eq!(elsewhere.verify(&token), Err(TokenRefused::Invalid), "it is for another service");
+    let bank = us.token_verifier("bank", "orders").await.unwrap();
+    assert_eq!(bank.verify(&token), Err(TokenRefused::Invalid), "it is of another namespace");
+    assert_eq!(verifier.verify(&format!("{}x", &token[..token.len() - 1])), Err(TokenRefused::Invalid));
+
+    let introspect = async |token: &str| {
+        let request = IntrospectRequest { namespace: "shop".into(), access_token: token.to_owned() };
+        let mut node = TokenServiceClient::new(cluster.channel("us").await);
+        node.introspect(request).await.unwrap().into_inner().active
+    };
+    eventually("us has the session", || async { introspect(&token).await }).await;
+    eu.revoke("shop", &session.id, "logout").await.unwrap();
+    eventually("the logout is known", || async { verifier.verify(&token) == Err(TokenRefused::Ended) }).await;
+    assert!(!introspect(&token).await);
+
+    // The whole principal, and a login after that.
+    let session = eu.create("shop").changes(auth()).await.unwrap();
+    let token = eu.access_token("shop", &session.id, "orders").await.unwrap().token;
+    assert!(verifier.verify(&token).is_ok());
+    eu.end_all_sessions("shop", "ada").await.unwrap();
+    eventually("the logout is known", || async { verifier.verify(&token) == Err(TokenRefused::Ended) }).await;
+    // Tokens tell times in seconds: one of the same second is taken for an older one.
+    eventually("a later login is good", || async {
+        let session = eu.create("shop").changes(auth()).await.unwrap();
+        let token = eu.access_token("shop", &session.id, "orders").await.unwrap().token;
+        verifier.verify(&token).is_ok()
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_refresh_token_that_is_used_twice_ends_its_session_everywhere() {
+    let cluster = Cluster::up("eu,us", 1);
+    let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
+    let first = eu.create("shop").changes(Changes::new().auth(Auth::new("ada"))).await.unwrap();
+    let (_, second) = eu.refresh("shop", &first.id, "orders").await.unwrap();
+    let (token, third) = eu.refresh("shop", &second, "orders").await.unwrap();
+    let verifier = us.token_verifier("shop", "orders").await.unwrap();
+    verifier.confirm(&token.token).await.unwrap();
+    assert!(verifier.verify(&token.token).is_ok() && eu.get("shop", &third).await.is_ok());
+    eventually("us knows the newest id", || async { us.get("shop", &third).await.is_ok() }).await;
+
+    let stolen = us.refresh("shop", &second, "orders").await;
+    assert!(matches!(stolen, Err(Error::Rotated(_))), "{stolen:?}");
+    for client in [&eu, &us] {
+        eventually("the session is over", || async {
+            matches!(client.get("shop", &third).await, Err(Error::Revoked(_)))
+        })
+        .await;
+    }
+    assert!(eu.refresh("shop", &third, "orders").await.is_err());
+    eventually("its tokens are over", || async { verifier.verify(&token.token) == Err(TokenRefused::Ended) })
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bound_token_is_good_with_a_proof_of_its_key_alone() {
+    const TOKEN_URL: &str = "https://shop.example/token";
+    const URL: &str = "https://orders.example/v1/orders";
+    let claims = |number: u8, method: &str, url: &str| {
+        let iat = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+        json!({ "jti": number.to_string(), "htm": method, "htu": url, "iat": iat })
+    };
+    let of_token = |token: &str, mut claims: Value| {
+        claims["ath"] = URL_SAFE_NO_PAD.encode(digest(&SHA256, token.as_bytes())).into();
+        claims
+    };
+    let cluster = Cluster::up("eu", 1);
+    let client = cluster.client("eu").await;
+    let verifier = client.token_verifier("shop", "orders").await.unwrap();
+    let login = Changes::new().auth(Auth::new("ada"));
+    let session = client.create("shop").changes(login).await.unwrap();
+    let (owner, thief) = (sender::Sender::new(), sender::Sender::new());
+
+    let header = owner.proof("dpop+jwt", claims(1, "POST", TOKEN_URL));
+    let proof = KeyProof { header: &header, method: "POST", url: TOKEN_URL };
+    let elsewhere = KeyProof { url: URL, ..proof };
+    let refused = client.bound_access_token("shop", &session.id, "orders", &elsewhere).await;
+    assert!(matches!(refused, Err(Error::InvalidArgument(_))));
+    let token = client.bound_access_token("shop", &session.id, "orders", &proof).await.unwrap().token;
+
+    let verify = |token: &str, header: &str| {
+        let proof = KeyProof { header, method: "GET", url: URL };
+        verifier.verify_with_proof(token, &proof).map(|claims| claims.sub)
+    };
+    let show = |sender: &sender::Sender, number: u8| {
+        sender.proof("dpop+jwt", of_token(&token, claims(number, "GET", URL)))
+    };
+    assert_eq!(verify(&token, &show(&thief, 2)), Err(TokenRefused::Unproven), "it is good for its own key");
+    assert_eq!(verifier.verify(&token), Err(TokenRefused::Unproven), "nor without a proof");
+    let used = show(&owner, 3);
+    assert_eq!(verify(&token, &used), Ok("ada".to_owned()));
+    assert_eq!(verify(&token, &used), Err(TokenRefused::Unproven), "a proof is good once");
+    assert_eq!(verify(&token, &show(&owner, 4)), Ok("ada".to_owned()));
+    let unbound = client.access_token("shop", &session.id, "orders").await.unwrap().token;
+    let proof = owner.proof("dpop+jwt", of_token(&unbound, claims(5, "GET", URL)));
+    assert_eq!(verify(&unbound, &proof), Err(TokenRefused::Unproven), "it is bound to no key");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_that_is_bound_to_a_certificate_is_good_with_that_one_alone() {
+    let cluster = Cluster::up("eu", 1);
+    let client = cluster.client("eu").await;
+    let verifier = client.token_verifier("shop", "orders").await.unwrap();
+    let id = client.create("shop").changes(Changes::new().auth(Auth::new("ada"))).await.unwrap().id;
+    let token = client.certificate_bound_access_token("shop", &id, "orders", b"abc").await.unwrap().token;
+    let claims = verifier.verify_with_certificate(&token, b"abc").unwrap();
+    assert_eq!(claims.cnf["x5t#S256"], "ungWv48Bz-pBQUDeXa4iI7ADYaOWF3qctBD_YfIAFa0");
+    let unbound = client.access_token("shop", &id, "orders").await.unwrap().token;
+    for refused in [
+        verifier.verify_with_certificate(&token, b"abd"),
+        verifier.verify(&token),
+        verifier.verify_with_certificate(&unbound, b"abc"),
+    ] {
+        assert_eq!(refused, Err(TokenRefused::Unproven));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_that_starts_after_a_logout_refuses_its_tokens() {
+    let cluster = Cluster::up("eu", 1);
+    let client = cluster.client("eu").await;
+    let mut revocations = client.watch("shop").revocations_only().await.unwrap();
+    let log_in = async |name: &str| {
+        let id = client.create("shop").changes(Changes::new().auth(Auth::new(name))).await.unwrap().id;
+        (client.access_token("shop", &id, "orders").await.unwrap().token, id)
+    };
+    let (ada, bob, eve) = (log_in("ada").await, log_in("bob").await, log_in("eve").await);
+    client.revoke("shop", &bob.1, "logout").await.unwrap();
+    let first = revocations.next().await.unwrap().unwrap().remove(0);
+    assert!(matches!(first.kind, WatchKind::Revoked { .. }), "the logins are not told");
+    client.end_all_sessions("shop", "eve").await.unwrap();
+    let verifier = client.token_verifier("shop", "orders").await.unwrap();
+    for ((token, _), is_live) in [(&ada, true), (&bob, false), (&eve, false)] {
+        assert_eq!(verifier.verify(token), Err(TokenRefused::Unconfirmed));
+        verifier.confirm(token).await.unwrap();
+        assert_eq!(verifier.verify(token).is_ok(), is_live);
+    }
+    client.revoke("shop", &ada.1, "logout").await.unwrap();
+    eventually("the logout is known", || async { verifier.verify(&ada.0) == Err(TokenRefused::Ended) }).await;
+}

@@ -1,0 +1,349 @@
+//! JSON attributes of applications in other languages: what `serde_json` does not read, or
+//! reads with loss, harms no other attribute and stays as it is until somebody changes it.
+
+use std::collections::BTreeMap;
+
+use sojourn_client::{Changes, Client, Error, ReadCacheConfig, SessionId, Value};
+
+use crate::harness::{Cluster, PATIENCE};
+
+type Documents = BTreeMap<String, String>;
+
+/// Documents of which `serde_json` reads nothing.
+fn unreadable() -> Documents {
+    let nested = |levels: usize| format!("{}{}", "[".repeat(levels), "]".repeat(levels));
+    named([
+        ("half-a-pair", r#""\ud83d""#.to_owned()),
+        ("half-a-pair-inside", r#"{"name":"Ad\ud83d","age":36}"#.to_owned()),
+        ("half-a-pair-as-key", r#"{"\udead":1}"#.to_owned()),
+        ("pair-in-the-wrong-order", r#""\ude00\ud83d""#.to_owned()),
+        ("beyond-f64", "1e400".to_owned()),
+        ("beyond-f64-inside", "[-1E+999]".to_owned()),
+        ("128-levels", nested(128)),
+        ("200-levels", nested(200)),
+        ("200-objects", format!("{}1{}", r#"{"a":"#.repeat(200), "}".repeat(200))),
+    ])
+}
+
+/// Documents that `serde_json` would not write back as they are.
+fn lossy() -> Documents {
+    named([
+        ("beyond-u64", "12345678901234567890123".to_owned()),
+        ("below-i64", "-9223372036854775809".to_owned()),
+        ("more-digits-than-f64", "0.1000000000000000055511151231257827".to_owned()),
+        ("below-the-smallest-f64", "1e-400".to_owned()),
+        ("minus-zero", "-0".to_owned()),
+        ("exponent", "[1E2,1.50]".to_owned()),
+        ("one-key-twice", r#"{"a":1,"a":2}"#.to_owned()),
+        ("escapes-blanks-and-order", "{ \"b\" : \"\\u00e4\\/\" ,\n\t\"a\" : [ ] }\n".to_owned()),
+        ("a-key-of-serde-json", r#"{"$serde_json::private::RawValue":"1"}"#.to_owned()),
+        ("127-levels", format!("{}{}", "[ ".repeat(127), "]".repeat(127))),
+    ])
+}
+
+fn named<const N: usize>(documents: [(&str, String); N]) -> Documents {
+    documents.into_iter().map(|(name, text)| (name.to_owned(), text)).collect()
+}
+
+fn all() -> Documents {
+    unreadable().into_iter().chain(lossy()).collect()
+}
+
+/// What is left once every other document, from the first, was removed and the rest replaced.
+fn replaced(documents: &Documents) -> Documents {
+    documents.keys().skip(1).step_by(2).map(|name| (name.clone(), r#""new""#.to_owned())).collect()
+}
+
+async fn client(cluster: &Cluster) -> Client {
+    Client::connect(cluster.config("eu").read_cache(ReadCacheConfig::new(1_000))).await.unwrap()
+}
+
+/// What an application in another language writes.
+async fn write(client: &Client, id: &SessionId, documents: &Documents) {
+    let set = |changes: Changes, (name, text): (&String, &String)| changes.set(name, Value::json(text));
+    client.update("shop", id, documents.iter().fold(Changes::new(), set)).await.unwrap();
+}
+
+/// Every JSON attribute but those that the applications of these tests write themselves.
+async fn held(client: &Client, id: &SessionId) -> Documents {
+    let attributes = client.get("shop", id).await.unwrap().session.attributes;
+    let json = attributes.into_iter().filter_map(|(name, value)| match value {
+        Value::Json(text) if !["user", "visits", "theme", "city"].contains(&name.as_str()) => {
+            Some((name, text))
+        }
+        _ => None,
+    });
+    json.collect()
+}
+
+mod framework {
+    use std::sync::Arc;
+
+    use sojourn_client::SojournStore;
+    use tower_sessions::Session;
+    use tower_sessions::session::Id;
+
+    use super::*;
+
+    struct Application {
+        client: Client,
+        store: Arc<SojournStore>,
+    }
+
+    impl Application {
+        fn new(client: &Client) -> Self {
+            Self { client: client.clone(), store: Arc::new(SojournStore::new(client.clone(), "shop")) }
+        }
+
+        fn request(&self, id: Option<Id>) -> Session {
+            Session::new(id, self.store.clone(), None)
+        }
+
+        /// A session that another application has written to as well.
+        async fn shared(&self, documents: &Documents) -> Option<Id> {
+            let session = self.request(None);
+            session.insert("user", "ada").await.unwrap();
+            session.save().await.unwrap();
+            write(&self.client, &id_of(&session), documents).await;
+            session.id()
+        }
+    }
+
+    fn id_of(session: &Session) -> SessionId {
+        SessionId::from(session.id().unwrap().to_string())
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_session_is_read_around_them_and_they_can_be_replaced() {
+        let cluster = Cluster::up("eu", 1);
+        let application = Application::new(&client(&cluster).await);
+        let id = application.shared(&all()).await;
+        let session = application.request(id);
+        assert_eq!(session.get::<String>("user").await.unwrap().as_deref(), Some("ada"));
+        for (name, text) in unreadable() {
+            assert_eq!(session.get::<String>(&name).await.unwrap(), Some(text), "{name} reads as text");
+            assert!(session.get::<Vec<u32>>(&name).await.is_err(), "{name} is nothing else");
+        }
+        session.insert("visits", 1).await.unwrap();
+        session.save().await.unwrap();
+        assert_eq!(held(&application.client, &id_of(&session)).await, all(), "after a save");
+
+        let session = application.request(id);
+        for (number, name) in all().keys().enumerate() {
+            match number % 2 {
+                0 => drop(session.remove_value(name).await.unwrap()),
+                _ => session.insert(name, "new").await.unwrap(),
+            }
+        }
+        session.save().await.unwrap();
+        assert_eq!(held(&application.client, &id_of(&session)).await, replaced(&all()));
+
+        // A name that the store keeps for itself within the framework's record.
+        let reserved = named([("sojourn.loaded", "1".to_owned())]);
+        write(&application.client, &id_of(&session), &reserved).await;
+        let session = application.request(id);
+        assert_eq!(session.get::<String>("user").await.unwrap().as_deref(), Some("ada"));
+        session.clear().await;
+        session.insert("user", "eve").await.unwrap();
+        session.save().await.unwrap();
+        assert_eq!(
+            held(&application.client, &id_of(&session)).await,
+            reserved,
+            "it is another application's"
+        );
+    }
+
+    /// The framework then makes a new session of all that it has read.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_log_in_keeps_them_as_they_were() {
+        let cluster = Cluster::up("eu", 1);
+        let application = Application::new(&client(&cluster).await);
+        for documents in [lossy(), all()] {
+            let id = application.shared(&documents).await;
+            let text = Changes::new().set("text", "dark");
+            application.client.update("shop", &id.unwrap().to_string().into(), text).await.unwrap();
+
+            let session = application.request(id);
+            session.cycle_id().await.unwrap();
+            session.save().await.unwrap();
+            assert_eq!(held(&application.client, &id_of(&session)).await, documents, "after a log-in");
+            session.insert("exponent", "changed").await.unwrap();
+            session.cycle_id().await.unwrap();
+            session.save().await.unwrap();
+            let mut expected = documents;
+            expected.insert("exponent".into(), r#""changed""#.into());
+            assert_eq!(held(&application.client, &id_of(&session)).await, expected, "after another one");
+            let copied = application.client.get("shop", &id_of(&session)).await.unwrap().session;
+            assert_eq!(copied.attributes["text"], Value::from("dark"), "text stays text");
+        }
+    }
+}
+
+mod web {
+    use axum::Router;
+    use axum::extract::Path;
+    use axum::http::StatusCode;
+    use axum::routing::get;
+    use serde::{Deserialize, Serialize};
+    use sojourn_client::Auth;
+    use sojourn_client::web::{SessionConfig, SessionLayer, WebError, WebSession};
+
+    use super::*;
+    use crate::browser::Browser;
+
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(default)]
+    struct Profile {
+        theme: String,
+        cart: Vec<String>,
+        #[serde(flatten)]
+        address: Address,
+    }
+
+    #[derive(Default, Serialize, Deserialize)]
+    #[serde(default)]
+    struct Address {
+        city: String,
+    }
+
+    type Answer = Result<String, WebError>;
+
+    fn app(client: &Client) -> Router {
+        let read = async |session: WebSession, Path(name): Path<String>| -> Answer {
+            Ok(session.get::<String>(&name).await?.unwrap_or_default())
+        };
+        let remove = async |session: WebSession, Path(name): Path<String>| session.remove(&name);
+        let replace = async |session: WebSession, Path(name): Path<String>| session.insert(&name, "new");
+        let number = async |session: WebSession, Path((name, number)): Path<(String, u128)>| {
+            session.insert(&name, &number)
+        };
+        let profile = async |session: WebSession| -> Answer {
+            let profile: Profile = session.data().await?;
+            Ok(format!("{}{}", profile.theme, profile.address.city))
+        };
+        let theme = async |session: WebSession, Path(theme): Path<String>| {
+            session.update(|profile: &mut Profile| profile.theme = theme).await
+        };
+        let log_in =
+            async |session: WebSession, Path(user): Path<String>| session.log_in(Auth::new(&user)).await;
+        let app = Router::new()
+            .route("/read/{name}", get(read))
+            .route("/remove/{name}", get(remove))
+            .route("/replace/{name}", get(replace))
+            .route("/number/{name}/{number}", get(number))
+            .route("/profile", get(profile))
+            .route("/theme/{theme}", get(theme))
+            .route("/login/{user}", get(log_in));
+        app.layer(SessionLayer::new(client.clone(), SessionConfig::new("shop")).unwrap())
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_struct_is_read_and_changed_around_them() {
+        let cluster = Cluster::up("eu", 1);
+        let client = client(&cluster).await;
+        let (app, mut browser) = (app(&client), Browser::default());
+        browser.ask(&app, "/theme/dark").await;
+        write(&client, &browser.id(), &all()).await;
+        assert_eq!(browser.ask(&app, "/profile").await.body, "dark");
+        assert_eq!(browser.ask(&app, "/theme/light").await.status, StatusCode::OK);
+        assert_eq!(browser.ask(&app, "/profile").await.body, "light");
+        assert_eq!(held(&client, &browser.id()).await, all(), "after a change");
+
+        write(&client, &browser.id(), &named([("cart", "[1e400]".to_owned())])).await;
+        let answer = browser.ask(&app, "/profile").await;
+        assert_eq!(answer.status, StatusCode::INTERNAL_SERVER_ERROR, "a field of the struct");
+        assert_eq!(browser.ask(&app, "/read/theme").await.body, "light", "other attributes are not harmed");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn they_can_be_read_as_text_replaced_and_removed() {
+        let cluster = Cluster::up("eu", 1);
+        let client = client(&cluster).await;
+        let (app, mut browser) = (app(&client), Browser::default());
+        browser.ask(&app, "/theme/dark").await;
+        write(&client, &browser.id(), &all()).await;
+        for (name, text) in unreadable() {
+            assert_eq!(browser.ask(&app, &format!("/read/{name}")).await.body, text, "{name}");
+        }
+        assert_eq!(browser.ask(&app, "/login/ada").await.status, StatusCode::OK);
+        assert_eq!(held(&client, &browser.id()).await, all(), "after a log-in");
+        for (number, name) in all().keys().enumerate() {
+            let what = if number % 2 == 0 { "remove" } else { "replace" };
+            assert_eq!(browser.ask(&app, &format!("/{what}/{name}")).await.status, StatusCode::OK);
+        }
+        assert_eq!(held(&client, &browser.id()).await, replaced(&all()));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_number_that_differs_beyond_f64_is_written() {
+        let cluster = Cluster::up("eu", 1);
+        let client = client(&cluster).await;
+        let (app, mut browser) = (app(&client), Browser::default());
+        for number in ["12345678901234567890123", "12345678901234567890124"] {
+            browser.ask(&app, &format!("/number/order/{number}")).await;
+            assert_eq!(held(&client, &browser.id()).await["order"], number);
+        }
+    }
+}
+
+/// What JSON output tells of each document: its exact text.
+fn told(attributes: &serde_json::Value) -> Documents {
+    let text = |value: &serde_json::Value| {
+        let exact = value["json_text"].as_str().map(str::to_owned);
+        exact.unwrap_or_else(|| value["json"].to_string())
+    };
+    attributes.as_object().unwrap().iter().map(|(name, value)| (name.clone(), text(value))).collect()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_command_line_shows_and_archives_them_exactly() {
+    let cluster = Cluster::up("eu", 1);
+    let id = client(&cluster).await.create("shop").await.unwrap().id;
+    let dir = tempfile::tempdir().unwrap();
+    let (archive, cursor) = (dir.path().join("ended"), dir.path().join("watch.cursor"));
+    let archiving = ["archive", "shop", "--dir", archive.to_str().unwrap(), "--count", "1"];
+    let watching = ["watch", "shop", "--values", "--cursor", cursor.to_str().unwrap(), "--count", "1"];
+    let pairs: Vec<String> = all().iter().map(|(name, text)| format!("{name}={text}")).collect();
+    let mut setting = vec!["session", "set", "--namespace", "shop", id.reveal(), "--json"];
+    setting.extend(pairs.iter().map(String::as_str));
+    let getting = ["session", "get", "--namespace", "shop", id.reveal()];
+    // Nothing is asserted before the session has ended: `archive` would wait for that for ever.
+    let (set, got, watched, archived) = std::thread::scope(|threads| {
+        let archived = threads.spawn(|| cluster.sojourn(&archiving));
+        let watched = threads.spawn(|| cluster.sojourn(&watching));
+        let started = std::time::Instant::now();
+        while !(archive.join("cursor").exists() && cursor.exists()) {
+            assert!(started.elapsed() < PATIENCE, "neither begins");
+            std::thread::yield_now();
+        }
+        let (set, got) = (cluster.sojourn(&setting), cluster.sojourn(&getting));
+        cluster.command(&["session", "revoke", "--namespace", "shop", id.reveal()]);
+        (set, got, watched.join().unwrap(), archived.join().unwrap())
+    });
+    assert!(set.status.success() && archived.status.success());
+
+    let json = |text: &[u8]| serde_json::from_slice::<serde_json::Value>(text).unwrap();
+    let got = &json(&got.stdout)["session"]["attributes"];
+    assert_eq!(told(got), all(), "session get");
+    assert!(got["beyond-f64"]["json"].is_null());
+    let changed = json(&watched.stdout)["changed"]["attributes"].clone();
+    let named = |it: &serde_json::Value| (it["name"].as_str().unwrap().to_owned(), it["value"].clone());
+    assert_eq!(told(&changed.as_array().unwrap().iter().map(named).collect()), all(), "watch");
+    let line = json(&std::fs::read(archive.join("ended-000001.jsonl")).unwrap());
+    assert_eq!(told(&line["final_state"]["attributes"]), all(), "archive");
+}
+
+/// As some languages write it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_is_no_json_is_refused_by_name_and_changes_nothing() {
+    let cluster = Cluster::up("eu", 1);
+    let client = client(&cluster).await;
+    let id = client.create("shop").await.unwrap().id;
+    for wrong in ["NaN", "-Infinity", "{'a':1}", "[1,]", "\u{feff}1", "\"\t\"", "01", ""] {
+        let changes = Changes::new().set("fine", "1").set("price", Value::json(wrong));
+        let refused = client.update("shop", &id, changes).await;
+        let Err(Error::InvalidArgument(why)) = refused else { panic!("{wrong}: {refused:?}") };
+        assert!(why.message.contains("valid JSON") && why.metadata["name"] == "price", "{wrong}: {why}");
+    }
+    assert!(client.get("shop", &id).await.unwrap().session.attributes.is_empty());
+}

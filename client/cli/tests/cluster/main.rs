@@ -1,0 +1,57 @@
+//! The whole product through its public interface: real processes, real sled,
+//! real TLS, and links between regions that can be cut.
+
+#![allow(
+    clippy::disallowed_methods,
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::panic,
+    reason = "a test fails by panicking, and waits by the real clock for real processes"
+)]
+
+mod access_tokens;
+mod backup;
+mod bad_input;
+#[path = "../../../tests/browser/mod.rs"]
+mod browser;
+mod cache;
+mod cluster_key;
+mod command_line;
+mod compare_and_set;
+mod contexts;
+mod crash;
+mod doctor;
+mod every_operation;
+mod export;
+mod feed;
+mod founding;
+mod harness;
+mod identities;
+mod json;
+mod least_privilege;
+mod levels;
+mod lifecycle;
+mod load;
+mod lookups;
+mod lost_majority;
+mod moves;
+mod newcomer;
+mod node_changes;
+mod parents;
+mod policies;
+mod principals;
+mod raw;
+mod read_and_touch;
+mod receipts;
+mod recovery;
+mod regions;
+mod removed_certificate;
+mod rolling_restart;
+mod rotation;
+mod sessions_max;
+mod silent_node;
+mod staleness;
+mod terminal;
+mod tokens;
+mod tower_sessions;
+mod web;

@@ -1,0 +1,170 @@
+//! Names of clusters, in a file of the user's.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf, absolute};
+
+use serde::{Deserialize, Serialize};
+use sojourn_node::security::identity::valid_name;
+
+use crate::args::access::AccessArgs;
+use crate::error::CliError;
+
+/// Stands for the folder of a local cluster.
+pub const LOCAL: &str = "local";
+
+/// How a cluster is reached.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Access {
+    /// `host:port` of some nodes.
+    pub endpoints: Vec<String>,
+    /// Its certificate authority.
+    pub(crate) ca: PathBuf,
+    /// The client's certificate.
+    pub(crate) cert: PathBuf,
+    /// The client's private key.
+    pub(crate) key: PathBuf,
+}
+
+impl Access {
+    /// What `--endpoints` and its companions say.
+    pub fn of(args: &AccessArgs) -> Result<Self, CliError> {
+        let (false, Some(ca), Some(cert), Some(key)) =
+            (args.endpoints.is_empty(), &args.ca, &args.cert, &args.key)
+        else {
+            return Err(CliError::Usage(
+                "--endpoints, --ca, --cert and --key must be used together".to_owned(),
+            ));
+        };
+        let file = |path: &Path| absolute(path).map_err(|error| CliError::file("cannot find", path, error));
+        Ok(Self { endpoints: args.endpoints.clone(), ca: file(ca)?, cert: file(cert)?, key: file(key)? })
+    }
+}
+
+/// The file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Contexts {
+    /// The one in use; none: the folder of a local cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub current: Option<String>,
+    /// By name.
+    #[serde(default)]
+    pub contexts: BTreeMap<String, Access>,
+}
+
+impl Contexts {
+    /// Reads the user's file; there need not be one.
+    pub fn read() -> Result<Self, CliError> {
+        let Some(path) = path() else { return Ok(Self::default()) };
+        match sojourn_files::text::read(&path) {
+            Ok(text) => Self::parse(&text)
+                .map_err(|problem| CliError::Failed(format!("{}: {problem}", path.display()))),
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Self::default()),
+            Err(error) => Err(CliError::file("cannot read", &path, error)),
+        }
+    }
+
+    fn parse(text: &str) -> Result<Self, String> {
+        // Some editors begin a file with a mark that is none of its text.
+        toml::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| error.to_string())
+    }
+
+    /// Writes the user's file, whole or not at all.
+    pub fn write(&self) -> Result<(), CliError> {
+        let path = path().ok_or_else(|| {
+            CliError::Failed("cannot save contexts: neither XDG_CONFIG_HOME nor HOME is set".to_owned())
+        })?;
+        let text = toml::to_string(self).map_err(|error| CliError::Failed(error.to_string()))?;
+        let fresh = path.with_extension("toml.new");
+        let written = path
+            .parent()
+            .map_or(Ok(()), fs::create_dir_all)
+            .and_then(|()| fs::write(&fresh, text))
+            .and_then(|()| fs::rename(&fresh, &path));
+        written.map_err(|error| CliError::file("cannot write", &path, error))
+    }
+
+    /// How a cluster of this name is reached.
+    pub(crate) fn access(&self, name: &str) -> Result<&Access, CliError> {
+        self.contexts.get(name).ok_or_else(|| {
+            let names: Vec<&str> = self.contexts.keys().map(String::as_str).collect();
+            let known = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+            CliError::Usage(format!("unknown context {name:?}; available contexts: {known}"))
+        })
+    }
+
+    /// Names a cluster.
+    pub fn add(&mut self, name: &str, access: Access) -> Result<(), CliError> {
+        if name == LOCAL || !valid_name(name) {
+            let rule = "a context name must be 1 to 64 characters from [a-z0-9_.-] and cannot be \"local\"";
+            return Err(CliError::Usage(rule.to_owned()));
+        }
+        if self.contexts.is_empty() {
+            self.current = Some(name.to_owned());
+        }
+        self.contexts.insert(name.to_owned(), access);
+        Ok(())
+    }
+
+    /// Uses a name from now on, or the local cluster.
+    pub fn select(&mut self, name: &str) -> Result<(), CliError> {
+        self.current = if name == LOCAL { None } else { self.access(name).map(|_| Some(name.to_owned()))? };
+        Ok(())
+    }
+
+    /// Forgets a name.
+    pub fn remove(&mut self, name: &str) -> Result<(), CliError> {
+        self.access(name)?;
+        self.contexts.remove(name);
+        self.current.take_if(|current| current == name);
+        Ok(())
+    }
+}
+
+fn path() -> Option<PathBuf> {
+    let folder = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+    let config = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")))?;
+    Some(config.join("sojourn").join("contexts.toml"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn access(endpoint: &str) -> Access {
+        let file = |name: &str| PathBuf::from("/tls").join(name);
+        Access { endpoints: vec![endpoint.into()], ca: file("ca"), cert: file("cert"), key: file("key") }
+    }
+
+    #[test]
+    fn the_first_name_is_used_until_another_one_is() {
+        let mut contexts = Contexts::default();
+        contexts.add("prod", access("a:1")).unwrap();
+        contexts.add("test", access("b:1")).unwrap();
+        assert_eq!(contexts.current.as_deref(), Some("prod"));
+        contexts.select("test").unwrap();
+        assert_eq!(contexts.current.as_deref(), Some("test"));
+        assert!(contexts.select("nowhere").unwrap_err().to_string().contains("prod, test"));
+        contexts.remove("test").unwrap();
+        assert_eq!(contexts.current, None);
+        for name in ["", LOCAL, "Prod", "a b"] {
+            assert!(contexts.add(name, access("c:1")).is_err(), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn the_file_is_read_as_people_save_it() {
+        let mut contexts = Contexts::default();
+        contexts.add("prod", access("a:1")).unwrap();
+        let text = toml::to_string(&contexts).unwrap();
+        for saved in
+            [text.clone(), format!("\u{feff}{text}"), text.replace('\n', "\r\n"), format!("# mine\n{text}")]
+        {
+            assert_eq!(Contexts::parse(&saved).unwrap(), contexts);
+        }
+        let wrong = Contexts::parse(&text.replace("endpoints", "endpoint")).unwrap_err();
+        assert!(wrong.contains("endpoint"), "{wrong}");
+    }
+}

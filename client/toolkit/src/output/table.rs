@@ -1,0 +1,69 @@
+//! Columns of text.
+
+use super::plain::plain;
+
+/// Columns of text, as wide as their widest cell. Each row is one line, whatever its cells hold.
+#[derive(Debug, Default)]
+pub struct Table {
+    rows: Vec<Vec<String>>,
+}
+
+impl Table {
+    /// A table with these headings.
+    pub fn new<const N: usize>(headings: [&str; N]) -> Self {
+        Self { rows: vec![headings.iter().map(|heading| (*heading).to_owned()).collect()] }
+    }
+
+    /// Adds a row.
+    pub fn row<const N: usize>(&mut self, cells: [String; N]) {
+        self.rows.push(cells.iter().map(|cell| plain(cell).into_owned()).collect());
+    }
+
+    /// The lines, without trailing blanks.
+    pub fn render(&self) -> Vec<String> {
+        let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
+        let widths: Vec<usize> = (0..columns).map(|column| self.width(column)).collect();
+        self.rows.iter().map(|row| render_row(row, &widths)).collect()
+    }
+
+    fn width(&self, column: usize) -> usize {
+        self.rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max().unwrap_or(0)
+    }
+}
+
+fn render_row(row: &[String], widths: &[usize]) -> String {
+    let mut line = String::new();
+    for (cell, width) in row.iter().zip(widths) {
+        line.push_str(cell);
+        let blanks = width.saturating_sub(cell.chars().count()) + 2;
+        line.extend(std::iter::repeat_n(' ', blanks));
+    }
+    line.trim_end().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_are_as_wide_as_their_widest_cell() {
+        let mut table = Table::new(["node", "region"]);
+        table.row(["eu-1".into(), "eu".into()]);
+        table.row(["a-long-name".into(), "us".into()]);
+        assert_eq!(table.render(), ["node         region", "eu-1         eu", "a-long-name  us"]);
+    }
+
+    #[test]
+    fn a_cell_neither_draws_nor_ends_its_line() {
+        let mut table = Table::new(["name"]);
+        table.row(["a\u{1b}[2J\nb".into()]);
+        assert_eq!(table.render(), ["name", r"a\u{1b}[2J\nb"]);
+    }
+
+    #[test]
+    fn width_counts_characters_not_bytes() {
+        let mut table = Table::new(["ok", "x"]);
+        table.row(["✓✓✓".into(), "y".into()]);
+        assert_eq!(table.render(), ["ok   x", "✓✓✓  y"]);
+    }
+}

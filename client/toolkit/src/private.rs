@@ -1,0 +1,40 @@
+//! Files and folders that only their owner can read: keys, passwords, certificates.
+
+use std::fs;
+use std::io::{ErrorKind, Write};
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
+use std::path::Path;
+
+use rand::RngCore;
+
+use super::error::CliError;
+use super::host;
+
+/// A folder that only its owner can enter.
+pub fn make_private_dir(dir: &Path) -> Result<(), CliError> {
+    fs::create_dir_all(dir).map_err(|error| CliError::file("cannot create directory", dir, error))?;
+    let mode = fs::Permissions::from_mode(0o700);
+    fs::set_permissions(dir, mode)
+        .map_err(|error| CliError::file("cannot set the permissions of directory", dir, error))
+}
+
+/// A file that only its owner can read.
+pub fn write_private(path: &Path, text: &str) -> Result<(), CliError> {
+    let open = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
+    open.and_then(|mut file| file.write_all(text.as_bytes()))
+        .map_err(|error| CliError::file("cannot write", path, error))
+}
+
+/// The secret in a file: 32 random bytes in hexadecimal, made if it is not there yet.
+pub fn secret(path: &Path) -> Result<String, CliError> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let mut bytes = [0; 32];
+            host::random().fill_bytes(&mut bytes);
+            let secret: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+            write_private(path, &secret)?;
+            Ok(secret)
+        }
+        read => read.map_err(|error| CliError::file("cannot read", path, error)),
+    }
+}

@@ -1,0 +1,104 @@
+//! A lock-free rate limiter, based on the generic cell rate algorithm.
+//!
+//! The caller passes the time and the rate to every call, so the simulator controls the clock and a reloaded limit
+//! takes effect immediately.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+const SECOND_NS: u64 = 1_000_000_000;
+
+/// A leaky bucket that each event fills, and that drains at the allowed rate.
+#[derive(Debug, Default)]
+pub struct RateLimiter {
+    /// When the bucket will be empty, in nanoseconds of the monotonic clock.
+    empty_at_ns: AtomicU64,
+}
+
+impl RateLimiter {
+    /// Admits one event if the bucket has room. The bucket holds `burst_s` seconds of events.
+    ///
+    /// # Errors
+    /// Returns the time until the bucket has room for one event.
+    pub fn try_acquire(&self, now: Duration, per_second: u32, burst_s: u64) -> Result<(), Duration> {
+        let full_ns = full_at_ns(now, burst_s);
+        let with_event = |empty_at_ns| empty_at_after(empty_at_ns, now, per_second, 1);
+        let add_if_room = |empty_at_ns| Some(with_event(empty_at_ns)).filter(|later_ns| *later_ns <= full_ns);
+        self.empty_at_ns
+            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, add_if_room)
+            .map(drop)
+            .map_err(|empty_at_ns| Duration::from_nanos(with_event(empty_at_ns) - full_ns))
+    }
+
+    /// Returns whether [`Self::try_acquire`] would admit an event, without counting one.
+    pub fn has_capacity(&self, now: Duration, per_second: u32, burst_s: u64) -> bool {
+        let empty_at_ns = self.empty_at_ns.load(Ordering::Relaxed);
+        empty_at_after(empty_at_ns, now, per_second, 1) <= full_at_ns(now, burst_s)
+    }
+
+    /// Counts events that have already happened. The bucket may overflow, which delays later events.
+    pub fn debit(&self, now: Duration, per_second: u32, events: u64) {
+        let add = |empty_at_ns| Some(empty_at_after(empty_at_ns, now, per_second, events));
+        let _ = self.empty_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+    }
+}
+
+/// Returns when a bucket will be empty after `events` more events.
+fn empty_at_after(empty_at_ns: u64, now: Duration, per_second: u32, events: u64) -> u64 {
+    let interval_ns = SECOND_NS / u64::from(per_second.max(1));
+    empty_at_ns.max(nanoseconds(now)).saturating_add(interval_ns.saturating_mul(events))
+}
+
+/// Returns when a bucket that is full at `now` will be empty.
+fn full_at_ns(now: Duration, burst_s: u64) -> u64 {
+    nanoseconds(now).saturating_add(burst_s * SECOND_NS)
+}
+
+fn nanoseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn admits_the_rate_regardless_of_idle_time() {
+        let limiter = RateLimiter::default();
+        for second in [100, 101, 500] {
+            let now = Duration::from_secs(second);
+            assert_eq!(
+                (0..1_000).filter(|_| limiter.try_acquire(now, 50, 1).is_ok()).count(),
+                50,
+                "{second}"
+            );
+            assert_eq!(limiter.try_acquire(now, 50, 1), Err(Duration::from_millis(20)));
+        }
+        assert!(limiter.try_acquire(Duration::from_millis(500_020), 50, 1).is_ok());
+        assert!(limiter.try_acquire(Duration::from_millis(500_021), 50, 1).is_err());
+    }
+
+    #[test]
+    fn a_debit_delays_later_events() {
+        let limiter = RateLimiter::default();
+        limiter.debit(Duration::ZERO, 50, 149);
+        assert_eq!(limiter.try_acquire(Duration::ZERO, 50, 1), Err(Duration::from_secs(2)));
+        assert!(limiter.try_acquire(Duration::from_secs(2), 50, 1).is_ok());
+    }
+
+    #[test]
+    fn capacity_allows_a_burst_and_then_the_steady_rate() {
+        let limiter = RateLimiter::default();
+        let admit = |now_ms: u64| {
+            let now = Duration::from_millis(now_ms);
+            let has_capacity = limiter.has_capacity(now, 100, 1);
+            if has_capacity {
+                limiter.debit(now, 100, 1);
+            }
+            has_capacity
+        };
+        assert_eq!((0..1_000).filter(|_| admit(5_000)).count(), 100);
+        assert_eq!((0..1_000).filter(|_| admit(5_050)).count(), 5);
+        assert_eq!((0..1_000).filter(|_| admit(60_000)).count(), 100);
+    }
+}

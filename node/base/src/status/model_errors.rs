@@ -1,0 +1,49 @@
+//! Converts the model's errors to the failures that clients receive. The model is pure, so it cannot depend on gRPC.
+
+use sojourn_model::session::DecodeError;
+use sojourn_model::step::StepError;
+
+use super::{Failure, ROTATED, Reason};
+
+impl From<StepError> for Failure {
+    fn from(refused: StepError) -> Self {
+        match refused {
+            StepError::NotFound | StepError::Expired => Self::not_found(),
+            StepError::Revoked => Self::new(Reason::SessionRevoked, "the session was revoked"),
+            StepError::Rotated => Self::new(Reason::SessionRotated, ROTATED),
+            StepError::AlreadyRotated => {
+                let message = "another request has already rotated the session ID; use the new ID";
+                Self::new(Reason::SessionAlreadyRotated, message)
+            }
+            StepError::AlreadyExists => {
+                Self::new(Reason::SessionExists, "a session with this ID already exists, or existed before")
+            }
+            StepError::Partial => Self::incomplete(),
+            StepError::LimitExceeded { field, limit, actual } => {
+                let message = format!(
+                    "the write would exceed {field}: it needs {actual}, but at most {limit} is allowed"
+                );
+                let failure = Self::new(Reason::LimitExceeded, message).with("field", field);
+                failure.with("limit", limit).with("actual", actual)
+            }
+            StepError::InvalidArgument { field, detail } => {
+                let message = format!("{field} {detail}");
+                let allowed = detail.strip_prefix("must be ").unwrap_or(&detail);
+                Self::new(Reason::InvalidField, message).with("field", field).with("allowed", allowed)
+            }
+            StepError::NotAsExpected { index } => {
+                let message = format!(
+                    "the condition expected_here[{index}] is not met on this replica; nothing was changed"
+                );
+                Self::new(Reason::NotAsExpected, message).with("index", index)
+            }
+        }
+    }
+}
+
+impl From<DecodeError> for Failure {
+    fn from(error: DecodeError) -> Self {
+        crate::error!(%error, "cannot decode a record");
+        Self::new(Reason::Internal, "this replica cannot decode its record of the session")
+    }
+}

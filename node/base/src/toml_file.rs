@@ -1,0 +1,98 @@
+//! PURE. Parses the configuration and the grants: durations and sizes may have units, and errors name the key.
+
+use std::ops::Range;
+
+use serde::de::DeserializeOwned;
+use sojourn_files::quantity::{parse_bytes, parse_duration};
+use toml::de::{DeTable, DeValue};
+
+use crate::config_error::ConfigError;
+
+/// A key of a section, with the position of its value in the text.
+struct Setting {
+    section: String,
+    key: String,
+    span: Range<usize>,
+    string: Option<String>,
+}
+
+pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, ConfigError> {
+    let text = replace_quantities(text)?;
+    let settings = settings(&text)?;
+    toml::from_str(&text).map_err(|error: toml::de::Error| {
+        let at = position(&error);
+        match settings.iter().find(|setting| setting.span.contains(&at)) {
+            Some(setting) => setting.error(&text, error.message()),
+            None => malformed(&text, at, error.message()),
+        }
+    })
+}
+
+/// Replaces values such as `"30m"` and `"2GiB"` with numbers. Line numbers stay the same.
+fn replace_quantities(text: &str) -> Result<String, ConfigError> {
+    let mut replaced = String::with_capacity(text.len());
+    let mut copied = 0;
+    for setting in settings(text)? {
+        let Some(number) = setting.quantity().map_err(|problem| setting.error(text, &problem))? else {
+            continue;
+        };
+        replaced += &text[copied..setting.span.start];
+        replaced += &number.to_string();
+        copied = setting.span.end;
+    }
+    Ok(replaced + &text[copied..])
+}
+
+/// All settings, in the order of the text.
+fn settings(text: &str) -> Result<Vec<Setting>, ConfigError> {
+    let file = DeTable::parse(text).map_err(|error| malformed(text, position(&error), error.message()))?;
+    let mut settings = Vec::new();
+    for (section, value) in file.get_ref() {
+        let tables: Vec<&DeTable<'_>> = match value.get_ref() {
+            DeValue::Array(items) => items.iter().filter_map(|item| item.get_ref().as_table()).collect(),
+            other => other.as_table().into_iter().collect(),
+        };
+        settings.extend(tables.into_iter().flatten().map(|(key, value)| Setting {
+            section: section.get_ref().to_string(),
+            key: key.get_ref().to_string(),
+            span: value.span(),
+            string: value.get_ref().as_str().map(str::to_owned),
+        }));
+    }
+    settings.sort_by_key(|setting| setting.span.start);
+    Ok(settings)
+}
+
+impl Setting {
+    /// The value in the unit that the key names, if it is a string and the key names one.
+    fn quantity(&self) -> Result<Option<u64>, String> {
+        let Some(text) = &self.string else { return Ok(None) };
+        let has_unit = |unit| self.key.split('_').any(|word| word == unit);
+        if has_unit("bytes") {
+            return parse_bytes(text).map(Some);
+        }
+        if !has_unit("ms") {
+            return Ok(None);
+        }
+        // The parser uses floating point, so "1.1s" is a few nanoseconds off.
+        let milliseconds = parse_duration(text)?.as_secs_f64() * 1e3;
+        if (milliseconds - milliseconds.round()).abs() > 1e-4 {
+            return Err("expected a whole number of milliseconds".to_owned());
+        }
+        Ok(Some(milliseconds.round() as u64))
+    }
+
+    fn error(&self, text: &str, problem: &str) -> ConfigError {
+        malformed(text, self.span.start, &format!("{}.{}: {problem}", self.section, self.key))
+    }
+}
+
+fn position(error: &toml::de::Error) -> usize {
+    error.span().map_or(0, |span| span.start)
+}
+
+/// One line instead of the parser's excerpt, which could quote a secret.
+fn malformed(text: &str, at: usize, detail: &str) -> ConfigError {
+    let line = text.get(..at).map_or(1, |before| 1 + before.matches('\n').count());
+    ConfigError::Malformed { line, detail: detail.replace('\n', " ") }
+}

@@ -1,0 +1,201 @@
+//! Charges the messages of a gRPC stream to the account of its connection.
+//!
+//! tonic keeps the buffers of a stream at the size of its largest message, so that size is charged until the stream ends.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use hyper::body::{Body as HttpBody, Frame, SizeHint};
+use parking_lot::Mutex;
+use tonic::Status;
+use tonic::body::Body;
+use tonic::codegen::http::{Request, Response};
+
+use super::buffers::{Account, Charge};
+
+/// A gRPC message starts with a flag byte and its length.
+const PREFIX_BYTES: usize = 5;
+/// Smaller responses are not worth an allocation for their charge.
+const CHARGED_BYTES_MIN: usize = 4 << 10;
+
+type NextFrame = Option<Result<Frame<Bytes>, Status>>;
+
+/// Measures one stream. Handlers find it among the extensions of a client's request.
+pub struct StreamMeter {
+    account: Account,
+    received: Mutex<Received>,
+}
+
+struct Received {
+    largest: Charge,
+    /// The largest of the messages that the most recent data has completed.
+    latest_bytes: usize,
+}
+
+impl StreamMeter {
+    pub(super) fn attach(account: Account, request: &mut Request<Body>) -> Arc<Self> {
+        let received = Mutex::new(Received { largest: account.charge(0), latest_bytes: 0 });
+        let meter = Arc::new(Self { account, received });
+        let body = std::mem::take(request.body_mut());
+        *request.body_mut() =
+            Body::new(RequestBody { body, framing: Framing::default(), meter: meter.clone() });
+        request.extensions_mut().insert(meter.clone());
+        meter
+    }
+
+    /// Charges the message that has just been decoded, for as long as waiting requests keep parts of it.
+    pub fn retain_latest_message(&self) -> Charge {
+        self.account.charge(self.received.lock().latest_bytes)
+    }
+
+    pub(super) async fn measure(&self, mut response: Response<Body>) -> Response<Body> {
+        if !response.body().is_end_stream() {
+            let body = std::mem::take(response.body_mut());
+            let mut body = ResponseBody { body, first: None, account: self.account.clone(), largest: None };
+            // HTTP/2 polls a body only when the client has room for it. Until then, a unary response would stay unmeasured.
+            if let Poll::Ready(frame) = poll_fn(|cx| Poll::Ready(Pin::new(&mut body).poll_frame(cx))).await {
+                body.first = Some(frame);
+            }
+            *response.body_mut() = Body::new(body);
+        }
+        response
+    }
+}
+
+/// PURE. Follows the message boundaries in a stream of bytes.
+#[derive(Default)]
+struct Framing {
+    /// The bytes of the current message that have arrived, including its prefix.
+    arrived: usize,
+    /// Its length, once the prefix has arrived.
+    length: u32,
+}
+
+impl Framing {
+    /// Returns the size of the largest message that `data` completes.
+    fn advance(&mut self, mut data: &[u8]) -> Option<usize> {
+        let mut largest = None;
+        while let [byte, ..] = data {
+            let step = if self.arrived < PREFIX_BYTES {
+                // The flag is shifted out by the four bytes after it.
+                self.length = self.length << 8 | u32::from(*byte);
+                1
+            } else {
+                data.len().min(PREFIX_BYTES + self.length as usize - self.arrived)
+            };
+            data = &data[step..];
+            self.arrived += step;
+            if self.arrived == PREFIX_BYTES + self.length as usize {
+                largest = largest.max(Some(std::mem::take(self).arrived));
+            }
+        }
+        largest
+    }
+}
+
+struct RequestBody {
+    body: Body,
+    framing: Framing,
+    meter: Arc<StreamMeter>,
+}
+
+impl HttpBody for RequestBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
+        let polled = Pin::new(&mut self.body).poll_frame(cx);
+        if let Poll::Ready(Some(Ok(frame))) = &polled
+            && let Some(data) = frame.data_ref()
+        {
+            let completed = self.framing.advance(data);
+            let mut received = self.meter.received.lock();
+            received.latest_bytes = completed.unwrap_or(received.latest_bytes);
+            let largest = received.largest.bytes().max(received.latest_bytes).max(self.framing.arrived);
+            received.largest.set(largest);
+        }
+        polled
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+struct ResponseBody {
+    body: Body,
+    /// The frame that was polled ahead.
+    first: Option<NextFrame>,
+    account: Account,
+    largest: Option<Arc<Charge>>,
+}
+
+/// Keeps its charge while HTTP/2 buffers it, which may be after the body has ended.
+struct ChargedData {
+    data: Bytes,
+    _charge: Arc<Charge>,
+}
+
+impl AsRef<[u8]> for ChargedData {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+impl ResponseBody {
+    fn charge(&mut self, data: Bytes) -> Bytes {
+        if data.len() < CHARGED_BYTES_MIN {
+            return data;
+        }
+        self.largest.take_if(|charge| charge.bytes() < data.len());
+        let charge = self.largest.get_or_insert_with(|| Arc::new(self.account.charge(data.len())));
+        Bytes::from_owner(ChargedData { data, _charge: charge.clone() })
+    }
+}
+
+impl HttpBody for ResponseBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<NextFrame> {
+        match self.first.take() {
+            Some(frame) => Poll::Ready(frame),
+            None => Pin::new(&mut self.body)
+                .poll_frame(cx)
+                .map_ok(|frame| frame.map_data(|data| self.charge(data))),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.first.is_none() && self.body.is_end_stream()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn messages_are_measured_in_any_pieces(
+            messages in prop::collection::vec((0..2_u8, 0..600_u32), 1..6),
+            piece in 1..700_usize,
+        ) {
+            let encode = |(flag, length): &(u8, u32)| [&[*flag][..], &length.to_be_bytes(), &vec![7; *length as usize]].concat();
+            let stream: Vec<u8> = messages.iter().flat_map(encode).collect();
+            let mut framing = Framing::default();
+            let largest = stream.chunks(piece).filter_map(|data| framing.advance(data)).max();
+            prop_assert_eq!(largest, messages.iter().map(|message| encode(message).len()).max());
+            prop_assert_eq!(framing.arrived, 0);
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! The files that the configuration names.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use sojourn_base::security::PasswordFile;
+
+use super::{Config, ConfigError};
+
+impl Config {
+    /// The password files of Redis users. The common one has the empty name.
+    pub fn redis_passwords(&self) -> BTreeMap<String, PasswordFile> {
+        let mut files = by_user("redis.users", &self.redis.users);
+        files.extend(unnamed("redis.password_file", &self.redis.password_file));
+        files
+    }
+
+    pub fn token_client_passwords(&self) -> BTreeMap<String, PasswordFile> {
+        by_user("api.token_clients", &self.api.token_clients)
+    }
+
+    /// At most one file, with the empty name.
+    pub fn console_passwords(&self) -> BTreeMap<String, PasswordFile> {
+        unnamed("api.console_password_file", &self.api.console_password_file)
+    }
+
+    /// Expands `~`, as a shell would.
+    pub(super) fn expand_home(&mut self, home: Option<&Path>) -> Result<(), ConfigError> {
+        for (field, path) in self.paths() {
+            // Earlier releases created a directory that is literally named `~`. Its data must keep opening.
+            if !path.as_os_str().as_encoded_bytes().starts_with(b"~") || path.exists() {
+                continue;
+            }
+            let expanded = home.zip(path.strip_prefix("~").ok()).map(|(home, rest)| home.join(rest));
+            *path = expanded.ok_or_else(|| ConfigError::OutOfRange {
+                field: field.to_owned(),
+                actual: format!("{path:?}"),
+                allowed: "an absolute path, or a path that starts with ~/ if the user has a home directory"
+                    .to_owned(),
+            })?;
+        }
+        Ok(())
+    }
+
+    fn paths(&mut self) -> Vec<(&'static str, &mut PathBuf)> {
+        let mut paths = vec![
+            ("node.data_dir", &mut self.node.data_dir),
+            ("tls.cert_file", &mut self.tls.cert_file),
+            ("tls.key_file", &mut self.tls.key_file),
+            ("tls.ca_file", &mut self.tls.ca_file),
+            ("keys.cluster_key_file", &mut self.keys.cluster_key_file),
+            ("keys.disk_key_file", &mut self.keys.disk_key_file),
+            ("keys.previous_disk_key_file", &mut self.keys.previous_disk_key_file),
+            ("keys.id_key_file", &mut self.keys.id_key_file),
+            ("api.console_password_file", &mut self.api.console_password_file),
+            ("access.grants_file", &mut self.access.grants_file),
+            ("audit.file", &mut self.audit.file),
+            ("redis.password_file", &mut self.redis.password_file),
+            ("telemetry.trace_ca_file", &mut self.telemetry.trace_ca_file),
+        ];
+        paths.extend(self.tls.crl_file.iter_mut().map(|path| ("tls.crl_file", path)));
+        paths.extend(self.keys.other_id_key_files.iter_mut().map(|path| ("keys.other_id_key_files", path)));
+        paths.extend(self.api.token_clients.values_mut().map(|path| ("api.token_clients", path)));
+        paths.extend(self.redis.users.values_mut().map(|path| ("redis.users", path)));
+        paths
+    }
+}
+
+fn by_user(setting: &str, paths: &BTreeMap<String, PathBuf>) -> BTreeMap<String, PasswordFile> {
+    let file =
+        |user, path: &PathBuf| PasswordFile { path: path.clone(), setting: format!("{setting}.{user}") };
+    paths.iter().map(|(user, path)| (user.clone(), file(user, path))).collect()
+}
+
+fn unnamed(setting: &str, path: &Path) -> BTreeMap<String, PasswordFile> {
+    let file = PasswordFile { path: path.to_owned(), setting: setting.to_owned() };
+    (!path.as_os_str().is_empty()).then(|| (String::new(), file)).into_iter().collect()
+}

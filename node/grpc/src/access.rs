@@ -1,0 +1,111 @@
+//! Which grant each request needs, and what of a response its client may see.
+
+use futures::stream::{self, Stream, StreamExt};
+use sojourn_proto::{directory, export, feed, session, token};
+use sojourn_service::access::Caller;
+use sojourn_service::service::{Permit, required_role};
+use tonic::Status;
+
+use super::status::Failure;
+
+/// A request that the service runs only with a permit.
+pub(super) trait RequiresGrant {
+    /// # Errors
+    /// The client has no grant for the request, or exceeds its rate limit.
+    fn permit(&self, caller: &Caller) -> Result<Permit<'static>, Failure>;
+}
+
+/// Ends a stream with `NOT_GRANTED` once its grant is removed. No message follows the removal.
+pub(super) fn while_granted<T>(
+    messages: impl Stream<Item = Result<T, Status>>,
+    permit: Permit<'static>,
+) -> impl Stream<Item = Result<T, Status>> {
+    stream::try_unfold(
+        (Box::pin(messages), Box::pin(permit.revoked())),
+        |(mut messages, mut revoked)| async {
+            let message = tokio::select! {
+                biased;
+                denial = &mut revoked => return Err(denial.into_status()),
+                message = messages.next() => message.transpose()?,
+            };
+            Ok(message.map(|message| (message, (messages, revoked))))
+        },
+    )
+}
+
+/// An answer that may name what is not every client's business.
+pub(super) trait Seen: Sized {
+    /// Without what the client has no grant for.
+    fn seen_by(self, _: &Caller) -> Self {
+        self
+    }
+}
+
+macro_rules! with_role {
+    ($($method:literal: $request:ty;)*) => {$(
+        impl RequiresGrant for $request {
+            fn permit(&self, caller: &Caller) -> Result<Permit<'static>, Failure> {
+                let role = const { required_role($method) };
+                Permit::request(caller, $method, role, &self.namespace).map(Permit::into_owned)
+            }
+        }
+    )*};
+}
+
+with_role! {
+    "/sojourn.session.v1.SessionService/Revoke": session::v1::RevokeRequest;
+    "/sojourn.directory.v1.DirectoryService/ListSessions": directory::v1::ListSessionsRequest;
+    "/sojourn.directory.v1.DirectoryService/EndSession": directory::v1::EndSessionRequest;
+    "/sojourn.directory.v1.DirectoryService/EndAllSessions": directory::v1::EndAllSessionsRequest;
+    "/sojourn.directory.v1.DirectoryService/EndNamespace": directory::v1::EndNamespaceRequest;
+    "/sojourn.directory.v1.DirectoryService/GetPolicy": directory::v1::GetPolicyRequest;
+    "/sojourn.directory.v1.DirectoryService/SetPolicy": directory::v1::SetPolicyRequest;
+    "/sojourn.feed.v1.FeedService/Watch": feed::v1::WatchRequest;
+    "/sojourn.feed.v1.ExplainService/Explain": feed::v1::ExplainRequest;
+    "/sojourn.token.v1.TokenService/Mint": token::v1::MintRequest;
+    "/sojourn.token.v1.TokenService/Refresh": token::v1::RefreshRequest;
+    "/sojourn.token.v1.TokenService/Introspect": token::v1::IntrospectRequest;
+    "/sojourn.export.v1.ExportService/Export": export::v1::ExportRequest;
+    "/sojourn.export.v1.ExportService/Import": export::v1::ImportRequest;
+}
+
+/// These name no namespace: any client with a grant may call them, and [`Seen`] filters the response.
+macro_rules! without_role {
+    ($($method:literal: $request:ty;)*) => {$(
+        impl RequiresGrant for $request {
+            fn permit(&self, caller: &Caller) -> Result<Permit<'static>, Failure> {
+                Permit::without_role(caller, $method).map(Permit::into_owned)
+            }
+        }
+    )*};
+}
+
+without_role! {
+    "/sojourn.export.v1.ExportService/ListNamespaces": export::v1::ListNamespacesRequest;
+    "/sojourn.directory.v1.DirectoryService/Receipt": directory::v1::ReceiptRequest;
+    "/sojourn.directory.v1.DirectoryService/ListPolicies": directory::v1::ListPoliciesRequest;
+    "/sojourn.token.v1.TokenService/GetKeys": token::v1::GetKeysRequest;
+}
+
+impl Seen for directory::v1::ListSessionsResponse {}
+impl Seen for directory::v1::EndSessionResponse {}
+impl Seen for directory::v1::EndAllSessionsResponse {}
+impl Seen for directory::v1::EndNamespaceResponse {}
+impl Seen for directory::v1::ReceiptResponse {}
+impl Seen for directory::v1::GetPolicyResponse {}
+impl Seen for directory::v1::SetPolicyResponse {}
+
+impl Seen for directory::v1::ListPoliciesResponse {
+    fn seen_by(mut self, caller: &Caller) -> Self {
+        self.policies.retain(|policy| caller.sees(&policy.namespace));
+        self
+    }
+}
+
+impl Seen for export::v1::ListNamespacesResponse {
+    fn seen_by(mut self, caller: &Caller) -> Self {
+        self.live_records.retain(|namespace, _| caller.sees(namespace));
+        self.ended_records.retain(|namespace, _| caller.sees(namespace));
+        self
+    }
+}

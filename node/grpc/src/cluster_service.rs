@@ -1,0 +1,334 @@
+//! `sojourn.cluster.v1.ClusterService`: the cluster as this node sees it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::Stream;
+use futures::stream::StreamExt;
+use sojourn_base::security::NodeTls;
+use sojourn_base::telemetry::{BOUNDS_US, Logs};
+use sojourn_membership::{Members, Membership, Node, NodeState};
+use sojourn_model::session::{Partition, ReplicaId};
+use sojourn_proto::cluster::v1 as pb;
+use sojourn_proto::cluster::v1::cluster_service_server::ClusterService;
+use sojourn_replication::PeerState;
+use sojourn_storage::store::Store;
+use tokio_stream::wrappers::WatchStream;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+
+use super::condition;
+use super::handler::Handler;
+use super::keep_alive::keep_alive;
+use super::status::{Failure, Reason};
+use super::timeout;
+
+/// Which keys the node has, without the keys.
+#[derive(Clone)]
+pub(super) struct KeysInUse {
+    pub(super) disk_key: pb::DiskKey,
+    /// That for new sessions first.
+    pub(super) id_key_fingerprints: Vec<String>,
+}
+
+/// The service.
+pub(super) struct Cluster {
+    pub(super) handler: Arc<Handler>,
+    pub(super) members: Members,
+    store: Arc<dyn Store>,
+    tls: NodeTls,
+    logs: Option<Arc<Logs>>,
+    stopping: CancellationToken,
+    keys: KeysInUse,
+    /// By the monotonic clock.
+    started: Duration,
+}
+
+impl Cluster {
+    /// Watches end when `stopping` is cancelled.
+    #[must_use]
+    pub(super) fn new(
+        handler: Arc<Handler>,
+        members: Members,
+        store: Arc<dyn Store>,
+        tls: NodeTls,
+        logs: Option<Arc<Logs>>,
+        stopping: CancellationToken,
+        keys: KeysInUse,
+    ) -> Self {
+        let started = handler.coordinator.env.clock.monotonic();
+        Self { handler, members, store, tls, logs, stopping, keys, started }
+    }
+
+    fn uptime_ms(&self) -> u64 {
+        let uptime = self.handler.coordinator.env.clock.monotonic().saturating_sub(self.started);
+        u64::try_from(uptime.as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn digests(&self, membership: &Membership) -> Vec<pb::PartitionDigest> {
+        let all = (0..=u16::MAX).map(Partition).take(membership.layout.partitions.len());
+        let held = all.filter(|partition| self.handler.coordinator.router.is_here(*partition));
+        let digest = |partition: Partition| {
+            let digest = self.handler.coordinator.engine.digest(partition);
+            pb::PartitionDigest {
+                partition: partition.0.into(),
+                digest: digest.digest.to_be_bytes().to_vec().into(),
+                records: digest.records,
+            }
+        };
+        held.map(digest).collect()
+    }
+
+    /// About how many bytes the records of each digest have. Where too few are in memory to tell they
+    /// are taken to be as large as those of other partitions.
+    fn digest_bytes(&self, digests: &[pb::PartitionDigest]) -> Vec<u64> {
+        let partition =
+            |digest: &pb::PartitionDigest| Partition(u16::try_from(digest.partition).unwrap_or(u16::MAX));
+        let known: Vec<Option<u64>> = digests
+            .iter()
+            .map(|digest| self.handler.coordinator.engine.record_bytes(partition(digest)))
+            .collect();
+        let told = digests.iter().zip(&known).filter_map(|(digest, bytes)| Some((digest.records, (*bytes)?)));
+        let (records, bytes) = told.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1));
+        let mean = u64::checked_div(bytes, records).unwrap_or_default();
+        digests.iter().zip(known).map(|(digest, bytes)| bytes.unwrap_or(digest.records * mean)).collect()
+    }
+
+    fn handover(&self) -> pb::Handover {
+        let handover = self.handler.replication.handover();
+        let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        pb::Handover {
+            partitions: count(handover.partitions),
+            unconfirmed_partitions: count(handover.unconfirmed),
+        }
+    }
+
+    fn sync_progress(&self) -> Option<pb::SyncProgress> {
+        let (partitions, synced) = self.handler.replication.sync_progress()?;
+        let count = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        Some(pb::SyncProgress { partitions: count(partitions), synced_partitions: count(synced) })
+    }
+
+    fn peers(&self, membership: &Membership) -> Vec<pb::PeerStatus> {
+        let status = |peer: PeerState| {
+            let node = membership.nodes.get(&peer.replica);
+            pb::PeerStatus {
+                replica_id: peer.replica.0.into(),
+                name: node.map(|node| node.name.clone()).unwrap_or_default(),
+                region: node.map(|node| node.region.clone()).unwrap_or_default(),
+                connected: peer.connected,
+                lag_entries: peer.lag_entries,
+                lag_ms: peer.lag_ms,
+                buffered_bytes: peer.buffered_bytes,
+                round_trip_us: peer.round_trip_us.unwrap_or(0),
+            }
+        };
+        self.handler.replication.peers().into_iter().map(status).collect()
+    }
+}
+
+#[tonic::async_trait]
+impl ClusterService for Cluster {
+    type WatchLayoutStream = Pin<Box<dyn Stream<Item = Result<pb::Layout, Status>> + Send>>;
+
+    async fn get_status(
+        &self,
+        request: Request<pb::GetStatusRequest>,
+    ) -> Result<Response<pb::GetStatusResponse>, Status> {
+        let handler = &self.handler;
+        let membership = handler.coordinator.router.membership();
+        let own = membership.nodes.get(&handler.coordinator.router.own());
+        let include_digests = request.into_inner().include_digests;
+        let usage = handler.coordinator.engine.stats();
+        let not_ready_reasons =
+            condition::not_ready_reasons(handler, &membership, self.stopping.is_cancelled());
+        let key = membership.keys.get(&handler.coordinator.router.own());
+        let digests = if include_digests { self.digests(&membership) } else { Vec::new() };
+        // What cannot be read from the disk is not told.
+        let (raft_log_term, raft_log_index) = self.members.log_end().await.unwrap_or_default();
+        let (disk_bytes, disk_free_bytes) = handler.disk_bytes(&self.store).await;
+        Ok(Response::new(pb::GetStatusResponse {
+            node: own.map(|node| member(node, &membership)),
+            cluster_id: membership.cluster_id.clone(),
+            incarnation: handler.coordinator.engine.origin().incarnation,
+            ready: not_ready_reasons.is_empty(),
+            not_ready_reasons,
+            raft_leader: membership.leader.map_or(0, |leader| leader.0.into()),
+            raft_term: membership.term,
+            layout_version: membership.layout.version,
+            next_layout_version: next_version(&membership),
+            unsynced_replica_ids: unsynced(&membership),
+            sessions: usage.records,
+            live_sessions: handler.live_sessions().await.ok(),
+            uptime_ms: Some(self.uptime_ms()),
+            resident_bytes: usage.cache_bytes,
+            held_bytes: usage.held_bytes,
+            log_bytes: usage.log_disk_bytes,
+            disk_bytes,
+            disk_free_bytes,
+            peers: self.peers(&membership),
+            digest_bytes: self.digest_bytes(&digests),
+            digests,
+            handover: Some(self.handover()),
+            sync: self.sync_progress(),
+            raft_log_term,
+            raft_log_index,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            reads_total: handler.coordinator.counters.reads(),
+            writes_total: handler.coordinator.counters.writes(),
+            replays_total: handler.coordinator.counters.replays(),
+            cpu_us_total: handler.coordinator.env.clock.cpu_us(),
+            gossip_sent_bytes_total: handler.replication.sent_bytes().gossip(),
+            wan_sent_bytes_total: handler.replication.wan_sent_bytes_total(),
+            exported_records_total: handler.coordinator.counters.exported(),
+            imported_records_total: handler.coordinator.counters.imported(),
+            clock_offset_ms: handler.coordinator.engine.clock_offset_ms(),
+            key_fingerprint: key.map(ToString::to_string).unwrap_or_default(),
+            warnings: condition::warnings(handler, &membership, &self.tls),
+            certificate_expires_at_ms: self.tls.expires_at_ms(),
+            calls: handler.told_calls(),
+            duration_bounds_us: BOUNDS_US.to_vec(),
+            ends: Some(handler.told_ends(&usage)),
+            revocations_ages: handler.told_ages(),
+            cache_bytes_max: handler.coordinator.engine.config().cache_bytes_max() as u64,
+            cores: handler.cores,
+            disk_key: self.keys.disk_key.into(),
+            id_key_fingerprints: self.keys.id_key_fingerprints.clone(),
+        }))
+    }
+
+    async fn list_members(
+        &self,
+        _: Request<pb::ListMembersRequest>,
+    ) -> Result<Response<pb::ListMembersResponse>, Status> {
+        let membership = self.handler.coordinator.router.membership();
+        Ok(Response::new(pb::ListMembersResponse {
+            cluster_id: membership.cluster_id.clone(),
+            members: membership.nodes.values().map(|node| member(node, &membership)).collect(),
+            epoch: membership.epoch,
+        }))
+    }
+
+    async fn get_layout(&self, _: Request<pb::GetLayoutRequest>) -> Result<Response<pb::Layout>, Status> {
+        let router = &self.handler.coordinator.router;
+        let mut response = Response::new(layout(&router.membership()));
+        if let Ok(region) = router.region().parse() {
+            response.metadata_mut().insert(sojourn_proto::metadata::REGION, region);
+        }
+        Ok(response)
+    }
+
+    async fn watch_layout(
+        &self,
+        _: Request<pb::WatchLayoutRequest>,
+    ) -> Result<Response<Self::WatchLayoutStream>, Status> {
+        let mut last = None;
+        let changes =
+            WatchStream::new(self.handler.coordinator.router.watch()).filter_map(move |membership| {
+                let layout = layout(&membership);
+                let places = layout.nodes.iter().map(|node| (node.replica_id, node.address.clone()));
+                let places: Vec<(u32, String)> = places.collect();
+                // A node says where it is before the cluster has agreed on it, and clients go by the epoch.
+                let versions = (layout.version, layout.next_version, layout.epoch);
+                let seen = (versions, layout.unsynced_replica_ids.clone(), places);
+                let changed = last.as_ref() != Some(&seen);
+                last = Some(seen);
+                std::future::ready(changed.then_some(Ok(layout)))
+            });
+        // To clients a layout that they know is no news.
+        let latest = self.handler.clone();
+        let changes = keep_alive(changes, move || Ok(layout(&latest.coordinator.router.membership())));
+        let until_stopped = changes.take_until(self.stopping.clone().cancelled_owned());
+        Ok(Response::new(Box::pin(until_stopped)))
+    }
+
+    async fn plan_node_change(
+        &self,
+        request: Request<pb::NodeChange>,
+    ) -> Result<Response<pb::NodeChangePlan>, Status> {
+        self.plan_change(request.get_ref()).map(Response::new).map_err(Failure::into_status)
+    }
+
+    async fn change_nodes(
+        &self,
+        request: Request<pb::NodeChange>,
+    ) -> Result<Response<pb::ChangeNodesResponse>, Status> {
+        let timeout = timeout::timeout(request.metadata())?;
+        let caller = self.handler.caller(request.extensions());
+        let entry = caller.begin("ChangeNodes", "").map_err(Failure::into_status)?;
+        let made = Cluster::change_nodes(self, request.get_ref(), timeout).await;
+        caller.ended(entry, made.as_ref().err().map(|failure| failure.reason().as_str()));
+        made.map(Response::new).map_err(Failure::into_status)
+    }
+
+    async fn set_log_filter(
+        &self,
+        request: Request<pb::SetLogFilterRequest>,
+    ) -> Result<Response<pb::SetLogFilterResponse>, Status> {
+        let unable = || {
+            Failure::new(
+                Reason::Internal,
+                "cannot set the log filter: the process that embeds this node \
+                has not set up Sojourn's logging",
+            )
+        };
+        let logs = self.logs.as_ref().ok_or_else(|| unable().into_status())?;
+        let caller = self.handler.caller(request.extensions());
+        let entry = caller.begin("SetLogFilter", "").map_err(Failure::into_status)?;
+        let set = logs.set_filter(&request.into_inner().log_filter);
+        caller.ended(entry, set.as_ref().err().map(|_| Reason::InvalidField.as_str()));
+        let log_filter = set.map_err(|allowed| {
+            Failure::field("log_filter", &format!("a valid log filter: {allowed}")).into_status()
+        })?;
+        Ok(Response::new(pb::SetLogFilterResponse { log_filter }))
+    }
+}
+
+pub(super) fn member(node: &Node, membership: &Membership) -> pb::Member {
+    let state = match node.state {
+        NodeState::Joining => pb::NodeState::Joining,
+        NodeState::Active => pb::NodeState::Active,
+        NodeState::Draining => pb::NodeState::Draining,
+        NodeState::Removed => pb::NodeState::Removed,
+    };
+    pb::Member {
+        replica_id: node.replica.0.into(),
+        name: node.name.clone(),
+        region: node.region.clone(),
+        address: node.address.clone(),
+        weight: node.weight,
+        zone: node.zone.clone(),
+        state: state.into(),
+        voter: membership.voters.contains(&node.replica),
+    }
+}
+
+fn next_version(membership: &Membership) -> u64 {
+    membership.layout.next.as_ref().map_or(0, |next| next.version)
+}
+
+fn unsynced(membership: &Membership) -> Vec<u32> {
+    let next = membership.layout.next.iter();
+    next.flat_map(|next| &next.unsynced).map(|replica| replica.0.into()).collect()
+}
+
+fn layout(membership: &Membership) -> pb::Layout {
+    let regions = membership.layout.session_partitions().flat_map(BTreeMap::values);
+    let serving: BTreeSet<ReplicaId> = regions.flatten().copied().collect();
+    let takes_calls = |node: &&Node| node.state == NodeState::Active || serving.contains(&node.replica);
+    let replicas = |regions: &sojourn_model::placement::RegionReplicas| pb::PartitionReplicas {
+        replica_ids: regions.values().flatten().map(|replica| replica.0.into()).collect(),
+    };
+    pb::Layout {
+        version: membership.layout.version,
+        partition_count: membership.layout.partition_count,
+        nodes: membership.nodes.values().filter(takes_calls).map(|node| member(node, membership)).collect(),
+        partitions: membership.layout.session_partitions().map(replicas).collect(),
+        next_version: next_version(membership),
+        unsynced_replica_ids: unsynced(membership),
+        epoch: membership.epoch,
+        replicas_per_region: membership.layout.replicas_per_region,
+    }
+}

@@ -1,0 +1,130 @@
+//! How a call is to be made, as it comes over the wire.
+
+use sojourn_base::status::{Failure, Reason};
+use sojourn_proto::session::v1 as pb;
+use sojourn_replication::Consistency;
+use sojourn_service::coordinator::{self, ReadOptions, ReceiptWait, WriteOptions};
+use sojourn_storage::engine::Durability;
+
+/// Attributes that a read may name.
+const READ_ATTRIBUTES_MAX: usize = 64;
+
+/// The options of a write.
+///
+/// # Errors
+/// A level has a number that is not known.
+pub(crate) fn write_options(message: Option<pb::WriteOptions>) -> Result<WriteOptions, Failure> {
+    let pb::WriteOptions { consistency, durability, idempotency_key, causal_token } =
+        message.unwrap_or_default();
+    Ok(WriteOptions {
+        consistency: write_consistency(consistency)?,
+        durability: durability_level(durability)?,
+        idempotency_key,
+        causal_token,
+    })
+}
+
+/// The options of a read.
+///
+/// # Errors
+/// The level has a number that is not known, or is for writes alone; or too many attributes are named.
+pub(crate) fn read_options(message: Option<pb::ReadOptions>) -> Result<ReadOptions, Failure> {
+    let message = message.unwrap_or_default();
+    if message.attributes.len() > READ_ATTRIBUTES_MAX {
+        let allowed =
+            format!("a list of at most {READ_ATTRIBUTES_MAX} names, or empty to return all attributes");
+        return Err(Failure::field("options.attributes", &allowed));
+    }
+    Ok(ReadOptions {
+        attributes: message.attributes,
+        login_level_min: message.login_level_min,
+        login_age_ms_max: message.login_age_ms_max,
+        touch: message.touch,
+        consistency: read_consistency(message.consistency)?,
+        causal_token: message.causal_token,
+        revocations_staleness_ms_max: message.revocations_staleness_ms_max,
+        report_revocations_staleness: message.report_revocations_staleness,
+    })
+}
+
+pub(crate) fn receipt_wait(message: Option<pb::ReceiptWait>) -> ReceiptWait {
+    let pb::ReceiptWait { all, regions } = message.unwrap_or_default();
+    ReceiptWait { all, regions }
+}
+
+/// The level of a write; none if the caller leaves it to the policy.
+fn write_consistency(number: i32) -> Result<Option<Consistency>, Failure> {
+    level(number, coordinator::consistency)
+        .ok_or_else(|| unknown(Reason::UnknownConsistency, "consistency", number, "0 to 4"))
+}
+
+/// The level of a read; none if the caller leaves it to the policy.
+pub(crate) fn read_consistency(number: i32) -> Result<Option<Consistency>, Failure> {
+    let level = write_consistency(number)?;
+    if level != Some(Consistency::EachQuorum) {
+        return Ok(level);
+    }
+    let allowed = "CONSISTENCY_LOCAL_ONE, CONSISTENCY_LOCAL_QUORUM, CONSISTENCY_ALL";
+    let message = format!("CONSISTENCY_EACH_QUORUM applies only to writes; for a read, use one of {allowed}");
+    let failure = Failure::new(Reason::ConsistencyNotForReads, message);
+    Err(failure.with("field", "options.consistency").with("allowed", allowed))
+}
+
+/// Whether a write must be on disk before the answer; none if the caller leaves it to the policy.
+fn durability_level(number: i32) -> Result<Option<Durability>, Failure> {
+    level(number, coordinator::durability)
+        .ok_or_else(|| unknown(Reason::UnknownDurability, "durability", number, "0 to 2"))
+}
+
+/// None: not known; `Some(None)`: the caller names none.
+fn level<T>(number: i32, known: impl Fn(u64) -> Option<T>) -> Option<Option<T>> {
+    if number == 0 { Some(None) } else { u64::try_from(number).ok().and_then(known).map(Some) }
+}
+
+fn unknown(reason: Reason, field: &str, number: i32, allowed: &str) -> Failure {
+    let field = format!("options.{field}");
+    let message = format!("{field} has the unknown value {number}; valid values are {allowed}");
+    Failure::new(reason, message).with("field", field).with("actual", number).with("allowed", allowed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn levels_have_the_numbers_of_the_interface() {
+        let levels = [
+            (pb::Consistency::Unspecified, None),
+            (pb::Consistency::LocalOne, Some(Consistency::LocalOne)),
+            (pb::Consistency::LocalQuorum, Some(Consistency::LocalQuorum)),
+            (pb::Consistency::EachQuorum, Some(Consistency::EachQuorum)),
+            (pb::Consistency::All, Some(Consistency::All)),
+        ];
+        for (message, level) in levels {
+            assert_eq!(write_consistency(message.into()), Ok(level));
+        }
+        let durabilities = [
+            (pb::Durability::Unspecified, None),
+            (pb::Durability::Buffered, Some(Durability::Buffered)),
+            (pb::Durability::Synced, Some(Durability::Synced)),
+        ];
+        for (message, level) in durabilities {
+            assert_eq!(durability_level(message.into()), Ok(level));
+        }
+    }
+
+    #[test]
+    fn unknown_levels_are_refused() {
+        let error = write_consistency(5).unwrap_err().into_error();
+        assert_eq!((error.reason.as_str(), error.metadata["actual"].as_str()), ("UNKNOWN_CONSISTENCY", "5"));
+        assert_eq!(read_consistency(-1).unwrap_err().reason(), Reason::UnknownConsistency);
+        assert_eq!(durability_level(3).unwrap_err().reason(), Reason::UnknownDurability);
+    }
+
+    #[test]
+    fn each_quorum_is_for_writes() {
+        let each = pb::Consistency::EachQuorum.into();
+        assert_eq!(write_consistency(each), Ok(Some(Consistency::EachQuorum)));
+        assert_eq!(read_consistency(each).unwrap_err().reason(), Reason::ConsistencyNotForReads);
+    }
+}

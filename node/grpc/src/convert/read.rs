@@ -1,0 +1,100 @@
+//! A live session, and what goes with it, as messages.
+
+use bytes::Bytes;
+use sojourn_model::session::{AuthBlock, Key, Value, ValueKind};
+use sojourn_proto::session::v1 as pb;
+use sojourn_replication::RegionCoverage;
+use sojourn_service::coordinator::{LiveSession, ReadAnswer, Receipt, RegionStaleness};
+
+/// What a caller is shown of a live session under a key.
+pub(crate) fn shown(live: LiveSession, key: &Key) -> pb::Session {
+    pb::Session { feed_key: Bytes::copy_from_slice(&key.0), ..session(live) }
+}
+
+/// What there is to see of a live session.
+pub(crate) fn session(session: LiveSession) -> pb::Session {
+    let attributes = session.attributes.into_iter().map(|(name, held)| (name, value(held)));
+    let sets = session.sets.into_iter().map(|(name, members)| (name, pb::SetMembers { members }));
+    pb::Session {
+        namespace: session.namespace,
+        created_at_ms: session.created_at_ms,
+        absolute_deadline_ms: session.absolute_deadline_ms,
+        idle_timeout_ms: session.idle_timeout_ms,
+        last_seen_ms: session.last_seen_ms,
+        expires_at_ms: session.expires_at_ms,
+        rotated_at_ms: session.rotated_at_ms,
+        auth: session.auth.map(auth),
+        attributes: attributes.collect(),
+        counters: session.counters.into_iter().collect(),
+        sets: sets.collect(),
+        feed_key: Bytes::new(),
+    }
+}
+
+/// The answer to a read, by the node `replica_id`.
+pub(crate) fn read_answer(answer: ReadAnswer, key: &Key, replica_id: u32) -> pb::GetResponse {
+    pb::GetResponse {
+        session: Some(shown(answer.session, key)),
+        causal_token: answer.causal_token,
+        replica_id,
+        id_replaced: answer.id_replaced,
+        revocations_staleness: answer.staleness.into_iter().map(staleness).collect(),
+        answered_at_ms: answer.answered_at_ms,
+    }
+}
+
+pub(crate) fn staleness(RegionStaleness { region, staleness_ms }: RegionStaleness) -> pb::RegionStaleness {
+    pb::RegionStaleness { region, staleness_ms }
+}
+
+pub(crate) fn receipt(receipt: Receipt) -> pb::Receipt {
+    pb::Receipt { regions: receipt.regions.into_iter().map(region).collect(), token: receipt.token }
+}
+
+fn region((region, coverage): (String, RegionCoverage)) -> pb::RegionReceipt {
+    let count = |replicas: usize| u32::try_from(replicas).unwrap_or(u32::MAX);
+    pb::RegionReceipt {
+        region,
+        applied: coverage.complete,
+        replicas_applied: count(coverage.holding),
+        replicas: count(coverage.replicas),
+    }
+}
+
+pub(crate) fn value(value: Value) -> pb::Value {
+    let kind = match value.kind {
+        ValueKind::Data => pb::value::Kind::Data(value.bytes),
+        ValueKind::Text => pb::value::Kind::Text(text(&value.bytes)),
+        ValueKind::Json => pb::value::Kind::Json(text(&value.bytes)),
+    };
+    pb::Value { kind: Some(kind) }
+}
+
+/// Texts were checked when they were written.
+fn text(bytes: &Bytes) -> String {
+    // The strict check takes a word at a time, the lossy one a byte.
+    std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), str::to_owned)
+}
+
+pub(crate) fn auth(auth: AuthBlock) -> pb::AuthBlock {
+    let owned = |names: Vec<std::sync::Arc<str>>| names.iter().map(|name| (**name).to_owned()).collect();
+    pb::AuthBlock {
+        principal: (*auth.principal).to_owned(),
+        level: auth.level,
+        methods: owned(auth.methods),
+        auth_time_ms: auth.auth_time_ms,
+        roles: owned(auth.roles),
+        csrf_secret: auth.csrf_secret,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_receipt_tells_how_far_each_region_is() {
+        let pending = region(("us".into(), RegionCoverage { holding: 2, replicas: 3, complete: false }));
+        assert_eq!((pending.applied, pending.replicas_applied, pending.replicas), (false, 2, 3));
+    }
+}

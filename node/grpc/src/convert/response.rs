@@ -1,0 +1,82 @@
+//! Encodes the responses of `SessionService`.
+
+use prost::Message;
+use sojourn_base::status::{Failure, Reason};
+use sojourn_proto::session::v1 as pb;
+use sojourn_proto::session::v1::batch_get_result::Outcome as BatchOutcome;
+use sojourn_proto::session::v1::pipeline_reply::Reply;
+use sojourn_service::coordinator::{Outcome, Revoked, Written};
+use sojourn_service::service::Response;
+
+use super::read::{read_answer, receipt, shown};
+
+pub(crate) fn error(failure: Failure) -> Reply {
+    Reply::Error(failure.into_error())
+}
+
+pub(crate) fn reply(response: Response) -> Reply {
+    let Response { key, replica_id, .. } = response;
+    reply_with(response, |answer| Reply::Get(read_answer(answer, &key, replica_id)), |reply| reply)
+}
+
+/// Passes a read to `on_read` as it is, and any other response to `on_reply` as a message.
+pub(crate) fn reply_with<R, T>(
+    Response { outcome, key, replica_id, session_id }: Response<R>,
+    on_read: impl FnOnce(R) -> T,
+    on_reply: impl FnOnce(Reply) -> T,
+) -> T {
+    let shown = |session: Option<_>| session.map(|live| shown(live, &key));
+    on_reply(match outcome {
+        Outcome::Read(read) => return on_read(read),
+        Outcome::Created(Written { session, causal_token, .. }) => Reply::Create(pb::CreateResponse {
+            session_id,
+            session: shown(session),
+            causal_token,
+            replica_id,
+        }),
+        Outcome::Updated(Written { session, causal_token, expires_after_ms, .. }) => {
+            Reply::Update(pb::UpdateResponse {
+                session: shown(session),
+                causal_token,
+                replica_id,
+                expires_after_ms,
+            })
+        }
+        Outcome::Touched(Written { causal_token, expires_at_ms, expires_after_ms, .. }) => {
+            Reply::Touch(pb::TouchResponse { expires_at_ms, causal_token, replica_id, expires_after_ms })
+        }
+        Outcome::Rotated(Written { session, causal_token, .. }) => Reply::Rotate(pb::RotateResponse {
+            session_id,
+            session: shown(session),
+            causal_token,
+            replica_id,
+        }),
+        Outcome::Revoked(Revoked { revoked_at_ms, reason, causal_token, receipt: applied }) => {
+            let receipt = Some(receipt(applied));
+            Reply::Revoke(pb::RevokeResponse { revoked_at_ms, reason, causal_token, replica_id, receipt })
+        }
+        Outcome::Receipt(applied) => Reply::Receipt(pb::ReceiptResponse { receipt: Some(receipt(applied)) }),
+    })
+}
+
+/// The results of a batch. Those that do not fit into one message are replaced by errors.
+pub(crate) fn batch_reply(results: Vec<Result<Response, Failure>>, bytes_max: usize) -> Reply {
+    // The other half is for the errors.
+    let mut room = bytes_max / 2;
+    let results = results.into_iter().map(|result| {
+        let outcome = match result.map_or_else(error, reply) {
+            Reply::Get(found) => BatchOutcome::Found(found),
+            Reply::Error(error) => BatchOutcome::Error(error),
+            _ => BatchOutcome::Error(Failure::new(Reason::Internal, "unexpected response type").into_error()),
+        };
+        let result = pb::BatchGetResult { outcome: Some(outcome) };
+        if let Some(left) = room.checked_sub(result.encoded_len()) {
+            room = left;
+            return result;
+        }
+        let message = "the response would be too large; request fewer session IDs at a time";
+        let failure = Failure::new(Reason::LimitExceeded, message).with("field", "session_ids");
+        pb::BatchGetResult { outcome: Some(BatchOutcome::Error(failure.into_error())) }
+    });
+    Reply::BatchGet(pb::BatchGetResponse { results: results.collect() })
+}

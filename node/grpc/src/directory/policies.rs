@@ -1,0 +1,136 @@
+//! The policies of namespaces.
+
+use sojourn_model::directory::Policy;
+use sojourn_model::session::Key;
+use sojourn_proto::directory::v1 as pb;
+use sojourn_service::coordinator::Deadline;
+
+use crate::convert;
+use crate::handler::Handler;
+use crate::status::Failure;
+
+/// Policies of a page, if the caller does not say.
+const POLICIES_DEFAULT: u32 = 100;
+
+/// Most policies of a page.
+const POLICIES_MAX: u32 = 1_000;
+
+impl Handler {
+    pub(super) async fn get_policy(
+        &self,
+        request: pb::GetPolicyRequest,
+        _: Deadline,
+    ) -> Result<pb::GetPolicyResponse, Failure> {
+        let policy = self.coordinator.policy(&request.namespace).await?;
+        Ok(pb::GetPolicyResponse { policy: Some(message(&policy)) })
+    }
+
+    pub(super) async fn set_policy(
+        &self,
+        request: pb::SetPolicyRequest,
+        deadline: Deadline,
+    ) -> Result<pb::SetPolicyResponse, Failure> {
+        let policy = policy(&request.preset, request.policy.unwrap_or_default())?;
+        let options = convert::write_options(request.options)?;
+        let policy = self.coordinator.set_policy(&request.namespace, &policy, options, deadline).await?;
+        Ok(pb::SetPolicyResponse { policy: Some(message(&policy)), replica_id: self.replica_id() })
+    }
+
+    pub(super) async fn end_namespace(
+        &self,
+        request: pb::EndNamespaceRequest,
+        deadline: Deadline,
+    ) -> Result<pb::EndNamespaceResponse, Failure> {
+        let (options, wait) = (convert::write_options(request.options)?, convert::receipt_wait(request.wait));
+        let receipt = self.coordinator.end_namespace(&request.namespace, options, wait, deadline).await?;
+        let receipt = Some(convert::receipt(receipt));
+        Ok(pb::EndNamespaceResponse { replica_id: self.replica_id(), receipt })
+    }
+
+    pub(super) async fn list_policies(
+        &self,
+        request: pb::ListPoliciesRequest,
+        _: Deadline,
+    ) -> Result<pb::ListPoliciesResponse, Failure> {
+        let policies_max = match request.policies_max {
+            0 => POLICIES_DEFAULT,
+            asked @ 1..=POLICIES_MAX => asked,
+            _ => return Err(Failure::field("policies_max", "0 to 1000")),
+        };
+        let after = read_token(&request.page_token)?;
+        let page = self.coordinator.list_policies(after, policies_max as usize).await?;
+        let policies = page.policies.into_iter();
+        Ok(pb::ListPoliciesResponse {
+            policies: policies
+                .map(|(namespace, policy)| pb::NamespacePolicy { namespace, policy: Some(message(&policy)) })
+                .collect(),
+            next_page_token: page.next.map(|key| bytes::Bytes::copy_from_slice(&key.0)).unwrap_or_default(),
+        })
+    }
+}
+
+fn read_token(token: &[u8]) -> Result<Option<Key>, Failure> {
+    if token.is_empty() {
+        return Ok(None);
+    }
+    let key = <[u8; 16]>::try_from(token).map(Key);
+    key.map(Some)
+        .map_err(|_| Failure::field("page_token", "empty, or the next_page_token from a previous response"))
+}
+
+fn policy(preset: &str, over: pb::Policy) -> Result<Policy, Failure> {
+    let mut policy = match preset {
+        "" => Policy::default(),
+        preset => Policy::preset(preset).ok_or_else(|| {
+            Failure::field("preset", &format!("empty or one of {}", Policy::PRESETS.join(", ")))
+        })?,
+    };
+    let settings = [
+        ("idle_timeout_ms", over.idle_timeout_ms),
+        ("absolute_timeout_ms", over.absolute_timeout_ms),
+        ("attributes_max", over.attributes_max),
+        ("value_bytes_max", over.value_bytes_max),
+        ("session_bytes_max", over.session_bytes_max),
+        ("sessions_max", over.sessions_max),
+        ("on_sessions_max", over.refuse_beyond_sessions_max.map(u64::from)),
+        ("adopted_ids_allowed", over.adopted_ids_allowed.map(u64::from)),
+        ("tighten_at_once", over.tighten_at_once.map(u64::from)),
+        ("write_consistency", over.write_consistency.map(level)),
+        ("read_consistency", over.read_consistency.map(level)),
+        ("durability", over.durability.map(level)),
+    ];
+    if let Some(number) = over.read_consistency {
+        convert::read_consistency(number)?;
+    }
+    for (name, value) in settings.into_iter().filter(|(_, value)| value.is_some()) {
+        policy.set(name, value);
+    }
+    Ok(policy)
+}
+
+fn message(policy: &Policy) -> pb::Policy {
+    pb::Policy {
+        version: policy.version,
+        idle_timeout_ms: policy.idle_timeout_ms,
+        absolute_timeout_ms: policy.absolute_timeout_ms,
+        attributes_max: policy.attributes_max,
+        value_bytes_max: policy.value_bytes_max,
+        session_bytes_max: policy.session_bytes_max,
+        sessions_max: policy.sessions_max,
+        refuse_beyond_sessions_max: policy.on_sessions_max.map(|on| on == 1),
+        adopted_ids_allowed: policy.adopted_ids_allowed.map(|allowed| allowed == 1),
+        tighten_at_once: policy.tighten_at_once.map(|tighten| tighten == 1),
+        write_consistency: policy.write_consistency.and_then(number),
+        read_consistency: policy.read_consistency.and_then(number),
+        durability: policy.durability.and_then(number),
+    }
+}
+
+/// A negative number is no level, which the check of the settings says.
+fn level(number: i32) -> u64 {
+    u64::try_from(number).unwrap_or(0)
+}
+
+fn number(level: u64) -> Option<i32> {
+    i32::try_from(level).ok()
+}

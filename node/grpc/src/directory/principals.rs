@@ -1,0 +1,98 @@
+//! A principal's sessions: list them, end one, end all.
+
+use bytes::Bytes;
+use sojourn_model::session::Key;
+use sojourn_proto::directory::v1 as pb;
+use sojourn_service::coordinator::{Deadline, ListedSession, Outcome, PrincipalName, ReadOptions};
+use sojourn_service::service::Permit;
+
+use crate::convert;
+use crate::handler::Handler;
+use crate::status::Failure;
+
+impl Handler {
+    pub(super) async fn list_sessions(
+        &self,
+        pb::ListSessionsRequest { namespace, principal }: pb::ListSessionsRequest,
+        deadline: Deadline,
+    ) -> Result<pb::ListSessionsResponse, Failure> {
+        let of = PrincipalName { namespace: &namespace, principal: &principal };
+        let sessions = self.coordinator.list_sessions(of, deadline).await?;
+        Ok(pb::ListSessionsResponse { sessions: sessions.into_iter().map(summary).collect() })
+    }
+
+    pub(crate) async fn end_session(
+        &self,
+        request: pb::EndSessionRequest,
+        deadline: Deadline,
+    ) -> Result<pb::EndSessionResponse, Failure> {
+        let of = PrincipalName { namespace: &request.namespace, principal: &request.principal };
+        of.check()?;
+        let key = <[u8; 16]>::try_from(&request.session_ref[..]).map(Key);
+        let key =
+            key.map_err(|_| Failure::field("session_ref", "a 16-byte session reference from ListSessions"))?;
+        let (options, wait) = (convert::write_options(request.options)?, convert::receipt_wait(request.wait));
+        let receipt = self.coordinator.end_session(of, key, &request.reason, options, wait, deadline).await?;
+        let receipt = Some(convert::receipt(receipt));
+        Ok(pb::EndSessionResponse { replica_id: self.replica_id(), receipt })
+    }
+
+    pub(super) async fn end_all_sessions(
+        &self,
+        permit: &Permit<'_>,
+        request: pb::EndAllSessionsRequest,
+        deadline: Deadline,
+    ) -> Result<pb::EndAllSessionsResponse, Failure> {
+        let of = PrincipalName { namespace: &request.namespace, principal: &request.principal };
+        of.check()?;
+        let kept = match &request.keep_session_id[..] {
+            "" => None,
+            id => Some(self.own_session(permit, &request, id, deadline).await?),
+        };
+        let (options, wait) = (convert::write_options(request.options)?, convert::receipt_wait(request.wait));
+        let receipt = self.coordinator.end_all_sessions(of, kept, options, wait, deadline).await?;
+        let receipt = Some(convert::receipt(receipt));
+        Ok(pb::EndAllSessionsResponse { replica_id: self.replica_id(), receipt })
+    }
+
+    pub(super) async fn principal_receipt(
+        &self,
+        request: pb::ReceiptRequest,
+        deadline: Deadline,
+    ) -> Result<pb::ReceiptResponse, Failure> {
+        let wait = convert::receipt_wait(request.wait);
+        let receipt = self.coordinator.principal_receipt(&request.token, wait, deadline).await?;
+        Ok(pb::ReceiptResponse { receipt: Some(convert::receipt(receipt)) })
+    }
+
+    /// A live session of the principal, which the call is to spare.
+    async fn own_session(
+        &self,
+        permit: &Permit<'_>,
+        request: &pb::EndAllSessionsRequest,
+        id: &str,
+        deadline: Deadline,
+    ) -> Result<Key, Failure> {
+        let causal_token = request.options.as_ref().map(|options| options.causal_token.clone());
+        let options =
+            ReadOptions { causal_token: causal_token.unwrap_or_default(), ..ReadOptions::default() };
+        let response = self.service.read_within(permit, id.to_owned(), options, deadline).await?;
+        match response.outcome {
+            Outcome::Read(read) if read.session.principal() == Some(&request.principal) => Ok(response.key),
+            _ => Err(Failure::field("keep_session_id", "the ID of a live session of this principal")),
+        }
+    }
+}
+
+fn summary(session: ListedSession) -> pb::SessionSummary {
+    pb::SessionSummary {
+        session_ref: Bytes::copy_from_slice(&session.key.0),
+        created_at_ms: session.created_at_ms,
+        last_seen_ms: session.last_seen_ms,
+        login_at_ms: session.login_at_ms,
+        absolute_deadline_ms: session.absolute_deadline_ms,
+        region: session.region,
+        device: session.device,
+        level: session.level,
+    }
+}

@@ -1,0 +1,56 @@
+//! `sojourn.directory.v1.DirectoryService`.
+
+use std::sync::Arc;
+
+use sojourn_proto::directory::v1 as pb;
+use sojourn_proto::directory::v1::directory_service_server::DirectoryService;
+use tonic::{Request, Response, Status};
+
+use super::super::handler::Handler;
+use super::super::timeout;
+use crate::access::{RequiresGrant, Seen};
+use crate::status::Failure;
+
+/// The service.
+pub(crate) struct Directory {
+    handler: Arc<Handler>,
+}
+
+impl Directory {
+    pub(crate) fn new(handler: Arc<Handler>) -> Self {
+        Self { handler }
+    }
+}
+
+/// Methods differ only in their types.
+macro_rules! unary {
+    ($($method:ident: $request:ident -> $response:ident by $handler:ident $(with $permit:ident)?;)*) => {
+        #[tonic::async_trait]
+        impl DirectoryService for Directory {
+            $(async fn $method(
+                &self,
+                request: Request<pb::$request>,
+            ) -> Result<Response<pb::$response>, Status> {
+                let (metadata, extensions, message) = request.into_parts();
+                let caller = self.handler.caller(&extensions);
+                let timeout = timeout::timeout(&metadata)?;
+                let permit = message.permit(&caller).map_err(Failure::into_status)?;
+                $(let $permit = &permit;)?
+                let serve = |deadline| self.handler.$handler($($permit,)? message, deadline);
+                let response = self.handler.service.execute(&permit, timeout, serve).await;
+                response.map(|response| Response::new(response.seen_by(&caller))).map_err(Failure::into_status)
+            })*
+        }
+    };
+}
+
+unary! {
+    list_sessions: ListSessionsRequest -> ListSessionsResponse by list_sessions;
+    end_session: EndSessionRequest -> EndSessionResponse by end_session;
+    end_all_sessions: EndAllSessionsRequest -> EndAllSessionsResponse by end_all_sessions with permit;
+    end_namespace: EndNamespaceRequest -> EndNamespaceResponse by end_namespace;
+    receipt: ReceiptRequest -> ReceiptResponse by principal_receipt;
+    get_policy: GetPolicyRequest -> GetPolicyResponse by get_policy;
+    set_policy: SetPolicyRequest -> SetPolicyResponse by set_policy;
+    list_policies: ListPoliciesRequest -> ListPoliciesResponse by list_policies;
+}

@@ -1,0 +1,138 @@
+//! Cursors of the change feed: how far a reader has come in one partition.
+//!
+//! A cursor is `version (1 byte), expiry frontier (milliseconds as a varint, key as 16
+//! bytes), then what was told as a causal token`. The key is that of the last session
+//! told as expired: it is of no use as an ID. Version 2 has the floors of retired origins
+//! before the token, as a length and a second token.
+
+use bytes::Bytes;
+use sojourn_model::feed::{Frontier, Progress};
+use sojourn_model::session::varint::{put, take};
+use sojourn_model::session::{Key, Partition, Retired};
+use sojourn_proto::feed::v1 as pb;
+use sojourn_service::coordinator::CausalToken;
+
+use crate::status::{Failure, Reason};
+
+const VERSION: u8 = 1;
+const WITH_RETIRED: u8 = 2;
+
+/// Longest cursor that is read, in bytes; one of 1 000 origins takes about 8 000.
+const CURSOR_BYTES_MAX: usize = 16 * 1024;
+
+/// A place in the feed of one partition.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Cursor {
+    pub(super) progress: Progress,
+    pub(super) expired: Frontier,
+}
+
+impl Cursor {
+    /// For a message.
+    pub(super) fn encode(
+        partition: Partition,
+        progress: &Progress,
+        expired: Frontier,
+    ) -> pb::PartitionCursor {
+        let has_retired = !progress.retired().is_empty();
+        let mut cursor = vec![if has_retired { WITH_RETIRED } else { VERSION }];
+        put(&mut cursor, expired.ms);
+        cursor.extend_from_slice(&expired.key.0);
+        if has_retired {
+            let floors = CausalToken::encode(partition, &progress.retired().to_vector());
+            put(&mut cursor, floors.len() as u64);
+            cursor.extend_from_slice(&floors);
+        }
+        cursor.extend_from_slice(&CausalToken::encode(partition, progress.vector()));
+        pb::PartitionCursor { partition: partition.0.into(), cursor: Bytes::from(cursor) }
+    }
+
+    /// From a request.
+    ///
+    /// # Errors
+    /// [`Reason::MalformedCursor`] if it was not made by `encode` for this partition.
+    pub(super) fn decode(partition: Partition, cursor: &[u8]) -> Result<Self, Failure> {
+        read(partition, cursor).ok_or_else(|| {
+            let message =
+                format!("the cursor is not a valid change feed cursor for partition {}", partition.0);
+            let failure = Failure::new(Reason::MalformedCursor, message).with("field", "cursors");
+            failure.with("partition", partition.0)
+        })
+    }
+}
+
+fn read(partition: Partition, cursor: &[u8]) -> Option<Cursor> {
+    if cursor.len() > CURSOR_BYTES_MAX {
+        return None;
+    }
+    let (version, mut rest) = cursor.split_first()?;
+    let ms = take(&mut rest).ok()?;
+    let (key, mut rest) = rest.split_first_chunk::<16>()?;
+    let vector = |token| Some(CausalToken::decode(token).ok().filter(|it| it.partition == partition)?.vector);
+    let retired = match *version {
+        VERSION => Retired::default(),
+        WITH_RETIRED => {
+            let length = usize::try_from(take(&mut rest).ok()?).ok()?;
+            Retired::from_vector(&vector(rest.split_off(..length)?)?)
+        }
+        _ => return None,
+    };
+    Some(Cursor {
+        progress: Progress::after(vector(rest)?, retired),
+        expired: Frontier { ms, key: Key(*key) },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use sojourn_model::session::{Origin, ReplicaId, VersionVector};
+
+    use super::*;
+
+    fn example(seqs: &[u64], ms: u64) -> Cursor {
+        let mut vector = VersionVector::new();
+        for (number, seq) in seqs.iter().enumerate() {
+            let origin = Origin { replica: ReplicaId(number as u16 + 1), incarnation: 7 };
+            vector.dots.insert(origin, *seq);
+        }
+        let retired = Retired::default().extended(&vector, |origin| origin.replica.0 % 4 == 0);
+        vector.dots.retain(|origin, _| !retired.contains(*origin));
+        Cursor { progress: Progress::after(vector, retired), expired: Frontier { ms, key: Key([9; 16]) } }
+    }
+
+    proptest! {
+        #[test]
+        fn cursors_round_trip(number: u16, ms: u64, seqs in proptest::collection::vec(1u64.., 0..9)) {
+            let (partition, cursor) = (Partition(number), example(&seqs, ms));
+            let sent = Cursor::encode(partition, &cursor.progress, cursor.expired);
+            prop_assert_eq!(sent.partition, u32::from(number));
+            prop_assert_eq!(Cursor::decode(partition, &sent.cursor).unwrap(), cursor);
+            let foreign = Cursor::decode(Partition(number ^ 1), &sent.cursor);
+            prop_assert_eq!(foreign.unwrap_err().reason(), Reason::MalformedCursor);
+        }
+
+        #[test]
+        fn arbitrary_bytes_never_panic(number: u16, bytes: Vec<u8>) {
+            let _ = Cursor::decode(Partition(number), &bytes);
+        }
+
+        #[test]
+        fn a_cut_or_longer_cursor_is_refused(seqs in proptest::collection::vec(1u64.., 0..9), cut in 0usize..60) {
+            let cursor = example(&seqs, 5);
+            let mut sent = Cursor::encode(Partition(3), &cursor.progress, cursor.expired).cursor.to_vec();
+            let cut = cut.min(sent.len() - 1);
+            prop_assert!(Cursor::decode(Partition(3), &sent[..cut]).is_err());
+            sent.push(0);
+            prop_assert!(Cursor::decode(Partition(3), &sent).is_err());
+        }
+    }
+
+    #[test]
+    fn a_cursor_beyond_the_limit_is_refused() {
+        let seqs = vec![u64::MAX; 2_000];
+        let cursor = example(&seqs, 5);
+        let sent = Cursor::encode(Partition(3), &cursor.progress, cursor.expired).cursor;
+        assert!(sent.len() > CURSOR_BYTES_MAX && Cursor::decode(Partition(3), &sent).is_err());
+    }
+}

@@ -1,0 +1,75 @@
+//! `sojourn.feed.v1.FeedService`: following sessions.
+//!
+//! A stream is pulled: it reads the log only when the caller has room for more, so a
+//! slow caller holds no memory here and goes on from the log, as far back as that reaches.
+
+mod cursor;
+mod expiries;
+mod request;
+mod telling;
+mod watcher;
+
+use std::pin::Pin;
+use std::sync::Arc;
+
+use futures::stream::{Stream, StreamExt};
+use sojourn_proto::feed::v1 as pb;
+use sojourn_proto::feed::v1::feed_service_server::FeedService;
+use sojourn_service::service::Permit;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+
+use self::watcher::Watcher;
+use super::access::{RequiresGrant, while_granted};
+use super::handler::Handler;
+use super::keep_alive::keep_alive;
+use super::stalled::unless_stalled;
+use super::status::{Failure, Reason};
+
+/// The service.
+pub(super) struct Feeds {
+    handler: Arc<Handler>,
+    stopping: CancellationToken,
+    watches: Arc<Semaphore>,
+}
+
+impl Feeds {
+    /// Streams end when `stopping` is cancelled.
+    #[must_use]
+    pub(super) fn new(handler: Arc<Handler>, stopping: CancellationToken) -> Self {
+        let watches = Arc::new(Semaphore::new(handler.coordinator.config.feed_watches_max));
+        Self { handler, stopping, watches }
+    }
+
+    async fn begin(&self, permit: &Permit<'_>, request: pb::WatchRequest) -> Result<Watcher, Failure> {
+        let watch = request::read(permit, request, &self.handler).await?;
+        let slot = self.watches.clone().try_acquire_owned().map_err(|_| {
+            let message = "this node has too many open change feed streams (api.feed_watches_max)";
+            Failure::new(Reason::Overloaded, message)
+        })?;
+        Ok(Watcher::new(self.handler.clone(), watch, slot))
+    }
+}
+
+#[tonic::async_trait]
+impl FeedService for Feeds {
+    type WatchStream = Pin<Box<dyn Stream<Item = Result<pb::WatchEvents, Status>> + Send>>;
+
+    async fn watch(&self, request: Request<pb::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        let caller = self.handler.caller(request.extensions());
+        let request = request.into_inner();
+        let permit = request.permit(&caller).map_err(Failure::into_status)?;
+        let watcher = self.handler.service.execute_transfer(&permit, self.begin(&permit, request)).await;
+        let watcher = watcher.map_err(Failure::into_status)?;
+        let messages = futures::stream::try_unfold(watcher, |mut watcher| async move {
+            let message = watcher.next().await.map_err(Failure::into_status)?;
+            Ok(Some((message, watcher)))
+        });
+        let messages = keep_alive(messages, || Ok(pb::WatchEvents::default()));
+        let until_stopped =
+            while_granted(messages, permit).take_until(self.stopping.clone().cancelled_owned());
+        let spawn = &*self.handler.coordinator.env.spawn;
+        Ok(Response::new(Box::pin(unless_stalled(until_stopped, spawn))))
+    }
+}

@@ -1,0 +1,109 @@
+//! What the gRPC services share, and the way of a session request: decode, permit, attempt or resume, encode.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sojourn_base::security::PeerIdentity;
+use sojourn_base::telemetry::{Method, Traces};
+use sojourn_model::session::{DecodeError, Key};
+use sojourn_proto::session::v1::pipeline_call::Call;
+use sojourn_proto::session::v1::pipeline_reply::Reply;
+use sojourn_replication::Replication;
+use sojourn_service::access::{Access, Caller};
+use sojourn_service::coordinator::{Coordinator, LiveRecord, Stop};
+use sojourn_service::service::{BatchRead, Origin, Permit, Request, Service, Wait};
+use tonic::Extensions;
+use tracing::Span;
+
+use super::convert::{self, Decoded};
+
+/// The parts of a node that its gRPC services use.
+pub(super) struct Handler {
+    pub(super) service: Arc<Service>,
+    /// For status and metrics, and for work that the service has admitted.
+    pub(super) coordinator: Arc<Coordinator>,
+    pub(super) replication: Arc<Replication>,
+    pub(super) message_bytes_max: usize,
+    pub(super) traces: Traces,
+    /// Cores that the process may use; 0 if unknown.
+    pub(super) cores: u32,
+    pub(super) key_secret: [u8; 32],
+    pub(super) access: Arc<Access>,
+}
+
+/// A request after its first attempt.
+#[allow(clippy::large_enum_variant, reason = "it is matched at once, and a box would cost an allocation")]
+pub(super) enum Started<R> {
+    /// A read, in the form that the caller gave to it.
+    Read(R),
+    Replied(Reply),
+    Waiting(Pending),
+}
+
+/// A request that must wait.
+#[allow(clippy::large_enum_variant, reason = "it moves into a boxed future")]
+pub(super) enum Pending {
+    Session(Request, Wait),
+    Batch(BatchRead),
+}
+
+impl Handler {
+    /// Who sent a request.
+    pub(super) fn caller(&self, extensions: &Extensions) -> Caller {
+        self.access.caller(extensions.get::<PeerIdentity>())
+    }
+
+    /// The limits of a pipeline: bytes of responses in one message, and requests in flight.
+    pub(super) fn pipeline_limits(&self) -> (usize, usize) {
+        let config = &self.coordinator.config;
+        (config.pipeline_message_bytes, config.pipeline_calls_max)
+    }
+
+    /// This node's ID, as responses report it.
+    pub(super) fn replica_id(&self) -> u32 {
+        self.service.replica_id()
+    }
+
+    /// The span of a request, in its client's trace if `traceparent` names one.
+    pub(super) fn span(&self, method: Method, traceparent: &str) -> Span {
+        self.traces.of_call(method.name(), traceparent, &self.coordinator.env.rng)
+    }
+
+    /// Decodes a request and attempts it. `show` encodes a read that completes from memory.
+    pub(super) fn start<R>(
+        &self,
+        permit: &Permit<'_>,
+        call: Call,
+        origin: Origin,
+        show: impl FnOnce(LiveRecord<'_>, &[u8], &Key) -> Result<R, DecodeError>,
+    ) -> Started<R> {
+        let request = match convert::request(call, origin) {
+            Decoded::Session(request) => request,
+            Decoded::Batch(batch) => return Started::Waiting(Pending::Batch(batch)),
+        };
+        match self.service.attempt(permit, &request, show) {
+            Ok(response) => convert::reply_with(response, Started::Read, Started::Replied),
+            Err(Stop::Failed(failure)) => Started::Replied(convert::error(failure)),
+            Err(Stop::Wait(wait)) => Started::Waiting(Pending::Session(request, wait)),
+        }
+    }
+
+    /// Completes a request that had to wait.
+    pub(super) async fn finish(
+        &self,
+        permit: &Permit<'_>,
+        pending: Pending,
+        timeout: Option<Duration>,
+    ) -> Reply {
+        let reply = match pending {
+            Pending::Session(request, wait) => {
+                self.service.resume(permit, request, wait, timeout).await.map(convert::reply)
+            }
+            Pending::Batch(batch) => {
+                let results = Box::pin(self.service.read_batch(permit, batch, timeout)).await;
+                results.map(|results| convert::batch_reply(results, self.message_bytes_max))
+            }
+        };
+        reply.unwrap_or_else(convert::error)
+    }
+}

@@ -1,0 +1,58 @@
+//! The standard health service, which follows readiness, and server reflection.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sojourn_base::telemetry::Readiness;
+use sojourn_proto::FILE_DESCRIPTOR_SET;
+use sojourn_proto::session::v1::session_service_server::SERVICE_NAME;
+use tonic::service::Routes;
+use tonic_health::ServingStatus;
+use tonic_health::pb::health_server::{Health, HealthServer};
+use tonic_health::server::health_reporter;
+
+use super::handler::Handler;
+
+/// Time between two looks at the disk.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+/// The health service, for the whole node ("") and for sessions: healthy is who can serve, so a node
+/// whose disk takes no writes, or that is catching up, is not. `serving` is told the same.
+pub(super) fn service(handler: &Handler, serving: &Arc<Readiness>) -> HealthServer<impl Health + use<>> {
+    let (reporter, service) = health_reporter();
+    let (mut changes, engine, serving) =
+        (handler.coordinator.readiness.watch(), handler.coordinator.engine.clone(), serving.clone());
+    let follow = async move {
+        loop {
+            let is_current = engine.is_current();
+            let ready = *changes.borrow_and_update() && engine.health().is_ok() && is_current;
+            serving.set(ready);
+            let status = if ready { ServingStatus::Serving } else { ServingStatus::NotServing };
+            reporter.set_service_status("", status).await;
+            reporter.set_service_status(SERVICE_NAME, status).await;
+            tokio::select! {
+                changed = changes.changed() => if changed.is_err() { return },
+                () = engine.wait_current(!is_current) => {}
+                () = tokio::time::sleep(LOOK_EVERY) => {}
+            }
+        }
+    };
+    handler.coordinator.env.spawn.spawn("api.health", Box::pin(follow));
+    service
+}
+
+/// Adds server reflection over every service of the node, in both versions: many tools speak the older one alone.
+pub(super) fn reflected(routes: Routes) -> Routes {
+    let services = || {
+        tonic_reflection::server::Builder::configure()
+            .register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET)
+            .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+    };
+    match (services().build_v1(), services().build_v1alpha()) {
+        (Ok(v1), Ok(v1alpha)) => routes.add_service(v1).add_service(v1alpha),
+        (Err(error), _) | (_, Err(error)) => {
+            sojourn_base::error!(%error, "gRPC server reflection is unavailable");
+            routes
+        }
+    }
+}

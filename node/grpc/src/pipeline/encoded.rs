@@ -1,0 +1,229 @@
+//! Answers that are encoded as they come. Reads that need no wait are copied from the record into the message: most
+//! calls are such, and to build the message first would cost more than all the rest of the read.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use prost::Message;
+use prost::encoding::{WireType, encode_varint, encoded_len_varint, message};
+use sojourn_model::session::view::Entry;
+use sojourn_model::session::{AuthView, DecodeError, Key, ValueKind, ValueView, varint};
+use sojourn_proto::session::v1 as pb;
+use sojourn_service::coordinator::LiveRecord;
+
+use super::Replies;
+use crate::convert;
+
+/// The field of a message that holds its answers.
+const REPLIES: u8 = 1;
+
+/// The answers of one message, as bytes.
+#[derive(Default)]
+pub(super) struct Encoded {
+    message: Vec<u8>,
+    /// The length of the last message: the next one is about as long.
+    last_bytes: usize,
+}
+
+impl Encoded {
+    fn message(&mut self) -> &mut Vec<u8> {
+        self.message.reserve(std::mem::take(&mut self.last_bytes));
+        &mut self.message
+    }
+}
+
+impl Replies for Encoded {
+    type Message = Bytes;
+
+    fn push_read(
+        &mut self,
+        id: u64,
+        record: LiveRecord<'_>,
+        causal_token: &[u8],
+        key: &Key,
+        replica_id: u32,
+    ) -> Result<(), DecodeError> {
+        let before = self.message.len();
+        let encoded = put_read(self.message(), id, record, causal_token, key, replica_id);
+        encoded.inspect_err(|_| self.message.truncate(before))
+    }
+
+    fn push(&mut self, reply: pb::PipelineReply) {
+        message::encode(REPLIES.into(), &reply, self.message());
+    }
+
+    fn bytes(&self) -> usize {
+        self.message.len()
+    }
+
+    fn take(&mut self) -> Option<Bytes> {
+        (!self.message.is_empty()).then(|| {
+            self.last_bytes = self.message.len();
+            std::mem::take(&mut self.message).into()
+        })
+    }
+}
+
+/// Appends the `PipelineReply` to a read, with the same bytes as its generated message has. Here and below, the numbers
+/// are those of the fields in `session.proto`.
+fn put_read(
+    out: &mut Vec<u8>,
+    id: u64,
+    mut record: LiveRecord<'_>,
+    causal_token: &[u8],
+    key: &Key,
+    replica_id: u32,
+) -> Result<(), DecodeError> {
+    let LiveRecord { id_replaced, now_ms: answered_at_ms, .. } = record;
+    let staleness = std::mem::take(&mut record.staleness);
+    put_message(out, REPLIES, |out| {
+        put_number(out, 1, id);
+        put_message(out, 3, |out| {
+            put_message(out, 1, |out| put_session(out, record, key))?;
+            put_unless_empty(out, 2, causal_token);
+            put_number(out, 3, replica_id.into());
+            put_number(out, 4, id_replaced.into());
+            staleness.into_iter().for_each(|region| message::encode(5, &convert::staleness(region), out));
+            put_number(out, 6, answered_at_ms);
+            Ok(())
+        })
+    })
+}
+
+fn put_session(out: &mut Vec<u8>, mut record: LiveRecord<'_>, key: &Key) -> Result<(), DecodeError> {
+    let (view, rotated_at_ms) = (&record.view, record.rotated_at_ms());
+    put_unless_empty(out, 1, view.namespace().as_bytes());
+    put_number(out, 2, view.created().wall_ms());
+    put_number(out, 3, view.absolute_deadline_ms());
+    put_number(out, 4, view.idle_timeout_ms());
+    put_number(out, 5, view.last_seen_ms());
+    put_number(out, 6, record.expires_at_ms);
+    if let Some(auth) = &record.auth {
+        put_message(out, 7, |out| put_auth(out, auth));
+    }
+    let (mut counters, mut sets) = (BTreeMap::new(), BTreeMap::new());
+    let mut is_left_out = sojourn_model::injected_bug!(CopiedReadLacksAnAttribute);
+    record.view.entries(record.attributes, |entry| match entry {
+        Entry::Attribute(..) if std::mem::take(&mut is_left_out) => {}
+        Entry::Attribute(name, value) => put_attribute(out, name, value),
+        Entry::Counter(name, sum) => drop(counters.insert(name.to_owned(), sum)),
+        Entry::Set(name, members) => drop(sets.insert(name.to_owned(), pb::SetMembers { members })),
+    })?;
+    if !counters.is_empty() || !sets.is_empty() {
+        pb::Session { counters, sets, ..pb::Session::default() }.encode_raw(out);
+    }
+    put_number(out, 11, rotated_at_ms);
+    put_bytes(out, 12, &key.0);
+    Ok(())
+}
+
+fn put_auth(out: &mut Vec<u8>, auth: &AuthView<'_>) {
+    put_unless_empty(out, 1, auth.principal.as_bytes());
+    put_number(out, 2, auth.level.into());
+    auth.methods.iter().for_each(|method| put_bytes(out, 3, method.as_bytes()));
+    put_number(out, 4, auth.auth_time_ms);
+    auth.roles.iter().for_each(|role| put_bytes(out, 5, role.as_bytes()));
+    put_unless_empty(out, 6, auth.csrf_secret);
+}
+
+fn put_attribute(out: &mut Vec<u8>, name: &str, value: ValueView<'_>) {
+    // Texts were checked when they were written. Of a peer's damaged one no reader must choke.
+    let text = || match str::from_utf8(value.bytes) {
+        Ok(_) => Cow::Borrowed(value.bytes),
+        Err(_) => Cow::Owned(String::from_utf8_lossy(value.bytes).into_owned().into_bytes()),
+    };
+    let (kind, bytes) = match value.kind {
+        ValueKind::Data => (1, Cow::Borrowed(value.bytes)),
+        ValueKind::Text => (2, text()),
+        ValueKind::Json => (3, text()),
+    };
+    let field_len = |len: usize| 1 + encoded_len_varint(len as u64) + len;
+    let value_len = field_len(bytes.len());
+    put_field_head(out, 8, field_len(name.len()) + field_len(value_len));
+    put_bytes(out, 1, name.as_bytes());
+    put_field_head(out, 2, value_len);
+    put_bytes(out, kind, &bytes);
+}
+
+/// Appends a message whose length is not known before. Most lengths take two bytes; for any other one the message moves.
+fn put_message<T>(out: &mut Vec<u8>, tag: u8, put: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    put_field_head(out, tag, 0x80);
+    let start = out.len();
+    let outcome = put(out);
+    let (len, mut length) = ((out.len() - start) as u64, [0; 10]);
+    encode_varint(len, &mut &mut length[..]);
+    out.splice(start - 2..start, length.into_iter().take(encoded_len_varint(len)));
+    outcome
+}
+
+fn put_number(out: &mut Vec<u8>, tag: u8, number: u64) {
+    if number != 0 {
+        out.push(tag << 3 | WireType::Varint as u8);
+        varint::put(out, number);
+    }
+}
+
+fn put_unless_empty(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
+    if !bytes.is_empty() {
+        put_bytes(out, tag, bytes);
+    }
+}
+
+fn put_bytes(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
+    put_field_head(out, tag, bytes.len());
+    out.extend_from_slice(bytes);
+}
+
+/// All tags here are below 16, so each takes one byte.
+fn put_field_head(out: &mut Vec<u8>, tag: u8, len: usize) {
+    out.push(tag << 3 | WireType::LengthDelimited as u8);
+    varint::put(out, len as u64);
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use sojourn_model::session::history::{World, history};
+    use sojourn_model::session::{DecodeLimits, SessionView};
+    use sojourn_proto::session::v1::pipeline_reply::Reply;
+    use sojourn_service::coordinator::{ReadAnswer, RegionStaleness};
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_read_has_the_bytes_of_its_message(
+            history in history(),
+            id in any::<u64>(),
+            id_replaced in any::<bool>(),
+            staleness_ms in prop::collection::vec(any::<Option<u64>>(), 0..3),
+            token_bytes in prop_oneof![0..200_usize, 16_200..16_400_usize],
+            named in prop::collection::vec(0..4_usize, 0..3),
+        ) {
+            let (key, token) = (Key([7; 16]), vec![9; token_bytes]);
+            for session in World::run(&history).all() {
+                let record = session.encode();
+                let names: Vec<String> = session.body().into_iter().flat_map(|body| body.attributes.keys())
+                    .enumerate().filter(|(at, _)| named.contains(at)).map(|(_, name)| name.to_string()).collect();
+                let live = || {
+                    let mut view = SessionView::open(&record, &DecodeLimits::default()).unwrap();
+                    let region = |&staleness_ms| RegionStaleness { region: "eu".into(), staleness_ms };
+                    let staleness = staleness_ms.iter().map(region).collect();
+                    let auth = view.take_login().unwrap();
+                    let expires_at_ms = view.expires_at_ms();
+                    LiveRecord { view, auth, expires_at_ms, id_replaced, now_ms: 5, attributes: &names, staleness }
+                };
+                let mut copied = Vec::new();
+                put_read(&mut copied, id, live(), &token, &key, 3).unwrap();
+                let answer = ReadAnswer::of(live(), &token).unwrap();
+                let is_asked = |name: &String| names.is_empty() || names.contains(name);
+                let mut asked = LiveRecord { attributes: &[], ..live() }.session().unwrap().attributes;
+                asked.retain(|(name, _)| is_asked(name));
+                prop_assert_eq!(&answer.session.attributes, &asked);
+                let message = pb::PipelineReply { id, reply: Some(Reply::Get(convert::read_answer(answer, &key, 3))) };
+                prop_assert_eq!(copied, pb::PipelineResponse { replies: vec![message] }.encode_to_vec());
+            }
+        }
+    }
+}

@@ -1,0 +1,115 @@
+//! The method `Pipeline`, whose answers are encoded before gRPC sees them. All other methods of the service go the
+//! generated way.
+
+use std::convert::Infallible;
+use std::task::{Context, Poll};
+
+use bytes::{Buf, BufMut, Bytes};
+use futures::future::BoxFuture;
+use prost::Message;
+use sojourn_proto::session::v1::PipelineRequest;
+use sojourn_proto::session::v1::session_service_server::SessionServiceServer;
+use tonic::body::Body;
+use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
+use tonic::server::{Grpc, NamedService, StreamingService};
+use tonic::{Request, Response, Status, Streaming};
+use tower::Service;
+
+use super::Answers;
+use super::encoded::Encoded;
+use crate::session_service::Sessions;
+
+const PATH: &str = "/sojourn.session.v1.SessionService/Pipeline";
+
+/// The service for sessions.
+#[derive(Clone)]
+pub(crate) struct PipelineService {
+    sessions: Sessions,
+    generated: SessionServiceServer<Sessions>,
+    message_bytes_max: usize,
+}
+
+impl PipelineService {
+    pub(crate) fn new(sessions: Sessions, message_bytes_max: usize) -> Self {
+        let generated = SessionServiceServer::new(sessions.clone())
+            .max_decoding_message_size(message_bytes_max)
+            .max_encoding_message_size(message_bytes_max);
+        Self { sessions, generated, message_bytes_max }
+    }
+}
+
+impl NamedService for PipelineService {
+    const NAME: &'static str = <SessionServiceServer<Sessions> as NamedService>::NAME;
+}
+
+impl Service<http::Request<Body>> for PipelineService {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        if request.uri().path() != PATH {
+            return self.generated.call(request);
+        }
+        let (pipeline, bytes_max) = (Pipeline(self.sessions.clone()), Some(self.message_bytes_max));
+        Box::pin(async move {
+            let mut grpc = Grpc::new(EncodedAnswers).apply_max_message_size_config(bytes_max, bytes_max);
+            Ok(grpc.streaming(pipeline, request).await)
+        })
+    }
+}
+
+struct Pipeline(Sessions);
+
+impl StreamingService<PipelineRequest> for Pipeline {
+    type Response = Bytes;
+    type ResponseStream = Answers<Streaming<PipelineRequest>, Encoded>;
+    type Future = std::future::Ready<Result<Response<Self::ResponseStream>, Status>>;
+
+    fn call(&mut self, request: Request<Streaming<PipelineRequest>>) -> Self::Future {
+        std::future::ready(Ok(self.0.answers(request)))
+    }
+}
+
+/// Calls are protobuf, answers are bytes.
+struct EncodedAnswers;
+
+impl Codec for EncodedAnswers {
+    type Encode = Bytes;
+    type Decode = PipelineRequest;
+    type Encoder = Self;
+    type Decoder = Self;
+
+    fn encoder(&mut self) -> Self {
+        Self
+    }
+
+    fn decoder(&mut self) -> Self {
+        Self
+    }
+}
+
+impl Decoder for EncodedAnswers {
+    type Item = PipelineRequest;
+    type Error = Status;
+
+    /// Like tonic's decoder, but splits the message off first, without a copy: `Bytes` is cheaper to advance field by field.
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<PipelineRequest>, Status> {
+        let message = buffer.copy_to_bytes(buffer.remaining());
+        PipelineRequest::decode(message).map(Some).map_err(|error| Status::internal(error.to_string()))
+    }
+}
+
+impl Encoder for EncodedAnswers {
+    type Item = Bytes;
+    type Error = Status;
+
+    fn encode(&mut self, message: Bytes, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
+        out.put(message);
+        Ok(())
+    }
+}

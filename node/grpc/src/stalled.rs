@@ -1,0 +1,91 @@
+//! Streams whose readers have stalled. There are places for few of them, and a reader that takes nothing would keep one
+//! for as long as its connection lasts.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
+use std::time::Duration;
+
+use futures::stream::{self, BoxStream, Stream};
+use parking_lot::Mutex;
+use sojourn_base::env::Spawn;
+use tonic::Status;
+
+use super::status::{Failure, Reason};
+
+/// How long a reader may take nothing, as somebody does who looks at a page of events. Streams that are silent for so long
+/// by themselves would end, too.
+const STALL_MAX: Duration = Duration::from_secs(300);
+
+struct Held<T> {
+    /// None once the reader has stalled.
+    messages: Mutex<Option<BoxStream<'static, Result<T, Status>>>>,
+    looks: AtomicU64,
+}
+
+/// The same messages. Once their reader has stalled, they are dropped with all that they hold, and it is told so when it
+/// comes back.
+pub(super) fn unless_stalled<T: Send + 'static>(
+    messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
+    spawn: &dyn Spawn,
+) -> impl Stream<Item = Result<T, Status>> + Send + 'static {
+    let held = Arc::new(Held { messages: Mutex::new(Some(Box::pin(messages))), looks: AtomicU64::new(0) });
+    let watched = Arc::downgrade(&held);
+    let watch = async move {
+        let mut looks = 0;
+        loop {
+            tokio::time::sleep(STALL_MAX).await;
+            let Some(held) = watched.upgrade() else { return };
+            let looks_by_now = held.looks.load(Ordering::Relaxed);
+            if looks_by_now == looks {
+                let stalled = held.messages.lock().take();
+                drop(stalled);
+                return;
+            }
+            looks = looks_by_now;
+        }
+    };
+    spawn.spawn("api.stalled", Box::pin(watch));
+    let mut is_told = false;
+    stream::poll_fn(move |cx| {
+        held.looks.fetch_add(1, Ordering::Relaxed);
+        if let Some(messages) = held.messages.lock().as_mut() {
+            return messages.as_mut().poll_next(cx);
+        }
+        let message = format!(
+            "the stream was closed to make room for others because the client read nothing for {} s",
+            STALL_MAX.as_secs()
+        );
+        let stalled = Err(Failure::new(Reason::TimedOut, message).into_status());
+        Poll::Ready((!std::mem::replace(&mut is_told, true)).then_some(stalled))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::StreamExt;
+    use sojourn_base::env::TokioSpawn;
+    use tokio::sync::Semaphore;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reader_that_stalls_gives_its_place_back() {
+        let places = Arc::new(Semaphore::new(1));
+        let place = places.clone().try_acquire_owned().unwrap();
+        let messages = stream::repeat_with(move || {
+            let _held = &place;
+            Ok(1)
+        });
+        let mut read = Box::pin(unless_stalled(messages, &TokioSpawn));
+        for _ in 0..10 {
+            tokio::time::sleep(STALL_MAX / 2).await;
+            assert_eq!(read.next().await.unwrap().unwrap(), 1);
+        }
+        assert_eq!(places.available_permits(), 0, "who reads slowly keeps it");
+        tokio::time::sleep(3 * STALL_MAX).await;
+        assert_eq!(places.available_permits(), 1);
+        assert!(read.next().await.unwrap().unwrap_err().message().contains("read nothing"));
+        assert!(read.next().await.is_none());
+    }
+}

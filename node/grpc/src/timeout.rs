@@ -1,0 +1,49 @@
+//! The deadline that callers send along.
+
+use std::time::Duration;
+
+use sojourn_base::status::Failure;
+use tonic::Status;
+use tonic::metadata::MetadataMap;
+
+/// The deadline that the caller sent, if any.
+pub(super) fn timeout(metadata: &MetadataMap) -> Result<Option<Duration>, Status> {
+    let Some(header) = metadata.get("grpc-timeout") else { return Ok(None) };
+    let parsed = header.to_str().ok().and_then(parse_grpc_timeout);
+    let malformed =
+        || Failure::field("grpc-timeout", "at most 8 digits followed by a unit (H, M, S, m, u or n)");
+    parsed.map(Some).ok_or_else(|| malformed().into_status())
+}
+
+/// The value of a `grpc-timeout` header: at most 8 digits and a unit (gRPC over HTTP/2).
+fn parse_grpc_timeout(header: &str) -> Option<Duration> {
+    let (digits, unit) = header.split_at_checked(header.len().checked_sub(1)?)?;
+    if digits.is_empty() || digits.len() > 8 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {
+        return None;
+    }
+    let amount: u64 = digits.parse().ok()?;
+    match unit {
+        "H" => Some(Duration::from_secs(amount * 3_600)),
+        "M" => Some(Duration::from_secs(amount * 60)),
+        "S" => Some(Duration::from_secs(amount)),
+        "m" => Some(Duration::from_millis(amount)),
+        "u" => Some(Duration::from_micros(amount)),
+        "n" => Some(Duration::from_nanos(amount)),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grpc_timeouts_are_parsed() {
+        assert_eq!(parse_grpc_timeout("1H"), Some(Duration::from_secs(3_600)));
+        assert_eq!(parse_grpc_timeout("250m"), Some(Duration::from_millis(250)));
+        assert_eq!(parse_grpc_timeout("99999999n"), Some(Duration::from_nanos(99_999_999)));
+        for bad in ["", "m", "1", "1x", "-1m", "123456789m", "1é"] {
+            assert_eq!(parse_grpc_timeout(bad), None, "{bad}");
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! `sojourn.token.v1.TokenService`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sojourn_base::env::Rng;
+use sojourn_model::session::{Key, SecretHash};
+use sojourn_model::tokens::{Claims, Tokens};
+use sojourn_proto::token::v1 as pb;
+use sojourn_proto::token::v1::token_service_server::TokenService;
+use sojourn_service::coordinator::{
+    Operation, Outcome, ReadAnswer, ReadOptions, RotateSession, SessionChanges, WriteOptions, Written,
+};
+use sojourn_service::service::{self, Permit, Wait};
+use tonic::{Request, Response, Status};
+
+use super::access::RequiresGrant;
+use super::convert;
+use super::handler::Handler;
+use super::status::{Failure, Reason};
+use super::timeout;
+
+const LIFETIME_MS_DEFAULT: u64 = 300_000;
+const LIFETIME_MS_MAX: u64 = 3_600_000;
+const AUDIENCE_BYTES_MAX: usize = 256;
+/// Base64url of a SHA-256 hash.
+const THUMBPRINT_BYTES: usize = 43;
+
+/// The service.
+pub(super) struct TokenCalls {
+    handler: Arc<Handler>,
+    tokens: Arc<Tokens>,
+}
+
+impl TokenCalls {
+    #[must_use]
+    pub(super) fn new(handler: Arc<Handler>, tokens: Arc<Tokens>) -> Self {
+        Self { handler, tokens }
+    }
+
+    async fn mint(
+        &self,
+        permit: &Permit<'_>,
+        request: pb::MintRequest,
+        timeout: Option<Duration>,
+    ) -> Result<pb::MintResponse, Failure> {
+        check(&request)?;
+        let options = ReadOptions {
+            causal_token: request.causal_token.clone(),
+            // Without a login there is nobody whom it could name.
+            login_level_min: 1,
+            ..ReadOptions::default()
+        };
+        self.run_and_sign(permit, &request, Operation::Read(options), timeout).await
+    }
+
+    async fn refresh(
+        &self,
+        permit: &Permit<'_>,
+        request: pb::RefreshRequest,
+        timeout: Option<Duration>,
+    ) -> Result<pb::MintResponse, Failure> {
+        let pb::RefreshRequest { idempotency_key, .. } = request;
+        let mint = pb::MintRequest {
+            namespace: request.namespace,
+            session_id: request.session_id,
+            audience: request.audience,
+            lifetime_ms: request.lifetime_ms,
+            key_thumbprint: request.key_thumbprint,
+            certificate_thumbprint: request.certificate_thumbprint,
+            causal_token: request.causal_token,
+        };
+        check(&mint)?;
+        let causal_token = mint.causal_token.clone();
+        let rotate = RotateSession {
+            new_id: SecretHash::FIRST,
+            grace_ms: Some(0),
+            changes: SessionChanges::default(),
+            touch: true,
+            return_session: true,
+            end_if_replaced: true,
+            options: WriteOptions { idempotency_key, causal_token, ..WriteOptions::default() },
+        };
+        self.run_and_sign(permit, &mint, Operation::Rotate(rotate), timeout).await
+    }
+
+    /// Runs an operation that returns the session, and signs a token for its login.
+    async fn run_and_sign(
+        &self,
+        permit: &Permit<'_>,
+        request: &pb::MintRequest,
+        operation: Operation,
+        timeout: Option<Duration>,
+    ) -> Result<pb::MintResponse, Failure> {
+        let on_session = service::Request::new(request.session_id.clone(), operation);
+        let response = self.handler.service.resume(permit, on_session, Wait::Dispatch, timeout).await?;
+        let service::Response { outcome, key, session_id, .. } = response;
+        let (Outcome::Read(ReadAnswer { session, causal_token, .. })
+        | Outcome::Rotated(Written { session: Some(session), causal_token, .. })) = outcome
+        else {
+            return Err(Failure::new(Reason::Internal, "unexpected response type"));
+        };
+        let auth =
+            session.auth.map(convert::auth).filter(|auth| !auth.principal.is_empty()).ok_or_else(|| {
+                Failure::new(Reason::LoginNeeded, "the session is not logged in").with("missing", "login")
+            })?;
+        let now_ms = self.handler.coordinator.env.clock.wall_ms();
+        // Released verifiers require the claim, so it cannot be left out. Without a list entry, the earliest possible time is used.
+        let auth_time_ms = match auth.auth_time_ms {
+            0 => {
+                let listed = self.handler.coordinator.listed_login_ms(
+                    &request.namespace,
+                    &auth.principal,
+                    key,
+                    now_ms,
+                );
+                listed.await?.unwrap_or(session.created_at_ms)
+            }
+            given_ms => given_ms,
+        };
+        let lifetime_ms = if request.lifetime_ms == 0 { LIFETIME_MS_DEFAULT } else { request.lifetime_ms };
+        let exp = now_ms.saturating_add(lifetime_ms).min(session.absolute_deadline_ms) / 1_000;
+        let jti: u128 = self.handler.coordinator.env.rng.with(|rng| rng.random());
+        let claims = Claims {
+            iss: self.tokens.issuer.clone(),
+            sub: auth.principal,
+            aud: request.audience.clone(),
+            exp,
+            iat: now_ms / 1_000,
+            jti: format!("{jti:032x}"),
+            client_id: permit.caller().name().unwrap_or_default().to_owned(),
+            sid: format!("{:032x}", u128::from_be_bytes(key.0)),
+            namespace: request.namespace.clone(),
+            acr: auth.level.to_string(),
+            amr: auth.methods,
+            auth_time: auth_time_ms / 1_000,
+            roles: auth.roles,
+            cnf: bindings(request).map(|(_, claim, it)| (claim.to_owned(), it.clone())).collect(),
+        };
+        let unsigned = |_| Failure::new(Reason::Internal, "cannot sign the token");
+        let access_token = self.tokens.sign(&claims).map_err(unsigned)?;
+        Ok(pb::MintResponse { access_token, expires_at_ms: exp * 1_000, session_id, causal_token })
+    }
+
+    pub(super) async fn introspect(
+        &self,
+        permit: &Permit<'_>,
+        request: pb::IntrospectRequest,
+        timeout: Option<Duration>,
+    ) -> Result<pb::IntrospectResponse, Failure> {
+        let coordinator = &self.handler.coordinator;
+        let found = self.tokens.check(&request.access_token, coordinator.env.clock.wall_ms());
+        let Some(claims) = found.filter(|claims| claims.namespace == request.namespace) else {
+            return Ok(pb::IntrospectResponse::default());
+        };
+        let key = Key(u128::from_str_radix(&claims.sid, 16).unwrap_or_default().to_be_bytes());
+        let live = self
+            .handler
+            .service
+            .execute(permit, timeout, |deadline| coordinator.is_live_by_key(key, deadline))
+            .await?;
+        let claims = serde_json::to_string(&claims).unwrap_or_default();
+        Ok(if live { pb::IntrospectResponse { active: true, claims } } else { Default::default() })
+    }
+}
+
+/// What a token is to be bound to: the field of the request, the member of `cnf`, and the thumbprint.
+fn bindings(request: &pb::MintRequest) -> impl Iterator<Item = (&'static str, &'static str, &String)> {
+    let all = [
+        ("key_thumbprint", "jkt", &request.key_thumbprint),
+        ("certificate_thumbprint", "x5t#S256", &request.certificate_thumbprint),
+    ];
+    all.into_iter().filter(|(.., thumbprint)| !thumbprint.is_empty())
+}
+
+fn check(request: &pb::MintRequest) -> Result<(), Failure> {
+    if !(1..=AUDIENCE_BYTES_MAX).contains(&request.audience.len()) {
+        return Err(Failure::field("audience", "1 to 256 bytes long"));
+    }
+    if request.lifetime_ms > LIFETIME_MS_MAX || (1..1_000).contains(&request.lifetime_ms) {
+        return Err(Failure::field("lifetime_ms", "0, or 1000 to 3600000"));
+    }
+    let is_thumbprint = |text: &str| {
+        text.len() == THUMBPRINT_BYTES
+            && text.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+    };
+    if let Some((field, ..)) = bindings(request).find(|(.., it)| !is_thumbprint(it)) {
+        return Err(Failure::field(field, "empty, or 43 base64url characters"));
+    }
+    Ok(())
+}
+
+/// Methods differ only in their types.
+macro_rules! unary {
+    ($($method:ident: $request:ident -> $response:ident by |$self:ident, $permit:ident, $message:ident, $timeout:ident| $call:expr;)*) => {
+        #[tonic::async_trait]
+        impl TokenService for TokenCalls {
+            $(async fn $method(
+                &self,
+                request: Request<pb::$request>,
+            ) -> Result<Response<pb::$response>, Status> {
+                let (metadata, extensions, $message) = request.into_parts();
+                let $self = self;
+                let $permit = $message.permit(&self.handler.caller(&extensions)).map_err(Failure::into_status)?;
+                let $timeout = timeout::timeout(&metadata)?;
+                $call.await.map(Response::new).map_err(Failure::into_status)
+            })*
+        }
+    };
+}
+
+unary! {
+    mint: MintRequest -> MintResponse by |this, permit, message, timeout| Self::mint(this, &permit, message, timeout);
+    refresh: RefreshRequest -> MintResponse by |this, permit, message, timeout| Self::refresh(this, &permit, message, timeout);
+    introspect: IntrospectRequest -> IntrospectResponse by |this, permit, message, timeout| Self::introspect(this, &permit, message, timeout);
+    get_keys: GetKeysRequest -> GetKeysResponse by |this, _permit, _message, _timeout| async {
+        let answered_at_ms = this.handler.coordinator.env.clock.wall_ms();
+        Ok::<_, Failure>(pb::GetKeysResponse { jwks: this.tokens.key_set(answered_at_ms), answered_at_ms })
+    };
+}

@@ -1,0 +1,27 @@
+//! Converts membership errors to the failures that operators receive.
+
+use sojourn_base::status::{Failure, Reason};
+
+use super::{MembershipError, Refusal};
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        match &refusal {
+            Refusal::UnknownReplica { .. } => Self::new(Reason::UnknownNode, refusal.to_string()),
+            Refusal::Invalid { what, rule } => Self::field(what, rule.trim_start_matches("must be ")),
+            _ => Self::new(Reason::NodeChangeRefused, refusal.to_string()),
+        }
+    }
+}
+
+impl From<MembershipError> for Failure {
+    fn from(error: MembershipError) -> Self {
+        match error {
+            MembershipError::Refused(refusal) => refusal.into(),
+            MembershipError::RefusedByPeer { .. } | MembershipError::WrongCluster { .. } => {
+                Self::new(Reason::NodeChangeRefused, error.to_string())
+            }
+            _ => Self::new(Reason::NoMajority, error.to_string()),
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! PURE. What a change of nodes would do.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sojourn_model::placement::{Move, fewest_replicas};
+use sojourn_model::session::{Partition, ReplicaId};
+
+use super::{Change, ChangeOutcome, ClusterState, Membership, NodeState, Refusal, desired_voters};
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChangePlan {
+    /// Partitions whose replicas change.
+    pub moves: Vec<Move>,
+    /// Partitions that would have no replica left that is there.
+    pub lost: Vec<Partition>,
+    /// Who votes afterwards.
+    pub voters: BTreeSet<ReplicaId>,
+    /// The fewest replicas of any partition in each region, now and afterwards.
+    pub replicas: BTreeMap<String, (usize, usize)>,
+}
+
+impl Membership {
+    /// What changes would do, made in order. `is_there` says which nodes can be reached; only of nodes
+    /// that are removed partitions are lost, since all others go on serving until they are replaced.
+    ///
+    /// # Errors
+    /// The cluster's rules do not allow one of them.
+    pub fn plan(
+        &self,
+        changes: &[Change],
+        voters_max: u32,
+        is_there: impl Fn(ReplicaId) -> bool,
+    ) -> Result<ChangePlan, Refusal> {
+        let mut state = ClusterState::of(self);
+        for change in changes {
+            let (next, outcome) = state.apply(change);
+            if let ChangeOutcome::Refused(refusal) = outcome {
+                return Err(refusal);
+            }
+            state = next;
+        }
+        let newest = state.newest_layout();
+        let is_removed = |replica: &ReplicaId| {
+            state.nodes.get(replica).is_none_or(|node| node.state == NodeState::Removed)
+        };
+        let is_lost = |replicas: Vec<ReplicaId>| {
+            let removes_one = replicas.iter().any(is_removed);
+            removes_one && !replicas.iter().any(|replica| !is_removed(replica) && is_there(*replica))
+        };
+        let partitions = (0..=u16::MAX).map(Partition).zip(&self.layout.partitions);
+        let lost = partitions.filter(|(_, regions)| is_lost(regions.values().flatten().copied().collect()));
+        let (before, after) = (fewest_replicas(&self.layout), fewest_replicas(&newest));
+        let regions = before.keys().chain(after.keys()).cloned();
+        let of =
+            |fewest: &BTreeMap<String, usize>, region: &str| fewest.get(region).copied().unwrap_or_default();
+        Ok(ChangePlan {
+            moves: self.layout.moves_to(&newest),
+            lost: lost.map(|(partition, _)| partition).collect(),
+            voters: desired_voters(&state.nodes, voters_max),
+            replicas: regions
+                .map(|region| {
+                    let fewest = (of(&before, &region), of(&after, &region));
+                    (region, fewest)
+                })
+                .collect(),
+        })
+    }
+
+    /// Whether a node takes calls: while it is active, and while a node that is drained still serves something.
+    #[must_use]
+    pub fn takes_calls(&self, replica: ReplicaId) -> bool {
+        let serves =
+            || self.layout.partitions.iter().flat_map(BTreeMap::values).flatten().any(|id| *id == replica);
+        match self.nodes.get(&replica).map(|node| node.state) {
+            Some(NodeState::Active) => true,
+            Some(NodeState::Draining) => serves(),
+            Some(NodeState::Joining | NodeState::Removed) | None => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+    use crate::Candidate;
+
+    /// Two nodes in `eu`, one in `us`, each partition on one node of a region.
+    fn membership() -> Membership {
+        let node = |name: &str, store: u32| Candidate {
+            name: name.to_owned(),
+            region: name[..2].to_owned(),
+            address: format!("{name}:7000"),
+            weight: 1,
+            zone: String::new(),
+            store_id: format!("{store:032x}"),
+            keeps_weight: false,
+        };
+        let found = Change::Found {
+            cluster_id: "dev".to_owned(),
+            partition_count: 16,
+            replicas_per_region: 1,
+            node: node("eu-1", 1),
+        };
+        let mut state = ClusterState::default().apply(&found).0;
+        for (name, id) in [("eu-2", 2), ("us-1", 3)] {
+            state = state.apply(&Change::Join(node(name, id.into()))).0;
+            state = state.apply(&Change::Activate { replica: ReplicaId(id) }).0;
+            while let Some(next) = state.layout().next {
+                let replica = *next.unsynced.first().unwrap();
+                state = state.apply(&Change::Synced { replica, layout_version: next.version }).0;
+            }
+        }
+        Membership {
+            cluster_id: "dev".to_owned(),
+            epoch: 9,
+            nodes: state.nodes.clone(),
+            layout: Arc::new(state.layout()),
+            voters: Vec::new(),
+            leader: None,
+            term: 1,
+            keys: BTreeMap::new(),
+        }
+    }
+
+    fn set(replica: u16, state: NodeState) -> Change {
+        Change::SetState { replica: ReplicaId(replica), state }
+    }
+
+    #[test]
+    fn a_drain_loses_nothing_and_says_what_moves() {
+        let membership = membership();
+        let plan = membership.plan(&[set(2, NodeState::Draining)], 5, |_| true).unwrap();
+        assert!(plan.lost.is_empty() && !plan.moves.is_empty());
+        assert!(plan.moves.iter().all(|moved| moved.leaving == BTreeSet::from([ReplicaId(2)])));
+        assert_eq!(plan.voters, BTreeSet::from([ReplicaId(1)]));
+        assert_eq!(plan.replicas, BTreeMap::from([("eu".to_owned(), (1, 1)), ("us".to_owned(), (1, 1))]));
+    }
+
+    #[test]
+    fn a_removal_loses_what_nobody_else_has_that_is_there() {
+        let membership = membership();
+        let lost = |is_there: &dyn Fn(ReplicaId) -> bool| {
+            membership.plan(&[set(2, NodeState::Removed)], 5, is_there).unwrap().lost.len()
+        };
+        assert_eq!(lost(&|_| true), 0, "us-1 has everything");
+        let held =
+            membership.layout.partitions.iter().filter(|regions| regions["eu"].contains(&ReplicaId(2)));
+        assert_eq!(
+            lost(&|replica| replica != ReplicaId(3)),
+            held.count() - 1,
+            "but for the global partition"
+        );
+        let gone = membership.plan(&[set(3, NodeState::Removed)], 5, |_| true).unwrap();
+        assert_eq!(gone.replicas["us"], (1, 0));
+    }
+
+    #[test]
+    fn what_the_cluster_would_refuse_has_no_plan() {
+        let all = [set(1, NodeState::Draining), set(2, NodeState::Draining), set(3, NodeState::Draining)];
+        let refused = membership().plan(&all, 5, |_| true).unwrap_err();
+        assert_eq!(refused, Refusal::LastActive { replica: ReplicaId(3) });
+    }
+}

@@ -1,0 +1,328 @@
+//! `sojourn.membership.v1.MembershipService`: what other nodes may ask.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use sojourn_base::security::{KeyFingerprint, PeerIdentity};
+use sojourn_model::session::ReplicaId;
+use sojourn_proto::membership::v1::membership_service_server::MembershipService;
+use sojourn_proto::membership::v1::{
+    Announcement, JoinRequest, JoinResponse, MeetRequest, MeetResponse, ProposeRequest, ProposeResponse,
+    RaftRequest, RaftResponse,
+};
+use tonic::{Code, Request, Response, Status, async_trait};
+
+use super::addresses::announcements;
+use super::core::Core;
+use super::identity::hexadecimal;
+use super::introductions::Caller;
+use super::state::Lineage;
+use super::{
+    Candidate, Change, ChangeOutcome, ClusterState, Membership, MembershipError, Node, NodeState,
+    REPLICA_ID_MAX, Refusal, disk, zones,
+};
+
+const STORE_ID_BYTES: usize = 16;
+
+/// Serves the membership of one node.
+pub struct MembershipRpc {
+    pub(super) core: Arc<Core>,
+}
+
+#[async_trait]
+impl MembershipService for MembershipRpc {
+    async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
+        let (name, region) = caller(&request)?;
+        let request = request.into_inner();
+        self.check_cluster(&request.cluster_id)?;
+        if (name, region) != (request.name.clone(), request.region.clone()) {
+            return Err(Status::permission_denied(
+                "a node can join only with the name and region in its certificate",
+            ));
+        }
+        if request.store_id.len() != STORE_ID_BYTES {
+            return Err(Status::invalid_argument("store_id must be 16 bytes long"));
+        }
+        let candidate = Candidate {
+            name: request.name,
+            region: request.region,
+            address: request.address,
+            weight: request.weight,
+            zone: request.zone,
+            store_id: hexadecimal(&request.store_id),
+            keeps_weight: request.keeps_weight,
+        };
+        check_not_removed(&self.core.view.borrow(), &candidate.store_id, request.epoch)?;
+        self.check_key(&candidate, KeyFingerprint::from_bytes(&request.key_fingerprint))?;
+        zones::check_joiner(&self.core.view.borrow().nodes, request.supports_zones)
+            .map_err(|it| refused(&it))?;
+        // In time for the joiner to hear that there is a cluster but no leader.
+        let timeout = Duration::from_millis(self.core.config.call_timeout_ms / 2);
+        let joined = self.core.propose_within(timeout, &Change::Join(candidate)).await;
+        match joined.map_err(status)? {
+            ChangeOutcome::Joined { replica } => self.welcome(replica).await,
+            ChangeOutcome::Refused(refusal) => Err(refused(&refusal)),
+            ChangeOutcome::Done => {
+                Err(Status::internal("the leader returned no result for the join request"))
+            }
+        }
+    }
+
+    async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
+        let (name, region) = caller(&request)?;
+        self.check_cluster(&request.get_ref().cluster_id)?;
+        check_member(&self.core.view.borrow(), &name, &region)?;
+        let change: Change = parse(&request.get_ref().change)?;
+        let outcome = self.core.propose_as_leader(&change).await.map_err(status)?;
+        Ok(Response::new(ProposeResponse { outcome: payload(&outcome)? }))
+    }
+
+    async fn meet(&self, request: Request<MeetRequest>) -> Result<Response<MeetResponse>, Status> {
+        let (name, region) = caller(&request)?;
+        let MeetRequest { cluster_id, replica_id, announcements: told, epoch } = request.into_inner();
+        self.check_cluster(&cluster_id)?;
+        let core = &self.core;
+        let key_fingerprint =
+            core.local.key_fingerprint.map(KeyFingerprint::to_bytes).unwrap_or_default().into();
+        if replica_id == 0 {
+            return Ok(Response::new(MeetResponse { key_fingerprint, ..MeetResponse::default() }));
+        }
+        let caller = Caller { replica: replica_of(replica_id)?, name, region };
+        self.check_founded_once(&caller)?;
+        // Of others only members may tell, whatever a certificate says.
+        let is_member = is_member(&core.view.borrow(), &caller, epoch)?;
+        let of_itself = |told: &Announcement| told.replica_id == replica_id;
+        let told = told.into_iter().filter(|told| is_member || of_itself(told)).collect();
+        core.meeting.hear(caller.replica, told);
+        let announcements = announcements(&core.meeting.book.borrow());
+        let replica_id = u32::from(core.replica.0);
+        Ok(Response::new(MeetResponse { replica_id, key_fingerprint, announcements }))
+    }
+
+    async fn append_entries(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
+        let append = |rpc: openraft::raft::AppendEntriesRequest<_>| {
+            self.core.review_abstention(rpc.leader_commit);
+            self.core.raft.append_entries(rpc)
+        };
+        let answer = self.raft(&request, append).await?;
+        self.core.hear_leader();
+        Ok(answer)
+    }
+
+    async fn vote(&self, request: Request<RaftRequest>) -> Result<Response<RaftResponse>, Status> {
+        if self.core.is_abstaining() {
+            return Err(Status::unavailable(
+                "this node started from an old disk snapshot and does not vote yet",
+            ));
+        }
+        self.raft(&request, |rpc| self.core.raft.vote(rpc)).await
+    }
+
+    async fn install_snapshot(
+        &self,
+        request: Request<RaftRequest>,
+    ) -> Result<Response<RaftResponse>, Status> {
+        let answer = self.raft(&request, |rpc| self.core.raft.install_snapshot(rpc)).await?;
+        self.core.hear_leader();
+        Ok(answer)
+    }
+}
+
+impl MembershipRpc {
+    async fn raft<Rpc, Answer>(
+        &self,
+        request: &Request<RaftRequest>,
+        handle: impl FnOnce(Rpc) -> Answer,
+    ) -> Result<Response<RaftResponse>, Status>
+    where
+        Rpc: DeserializeOwned,
+        Answer: Future,
+        Answer::Output: Serialize,
+    {
+        let (name, region) = caller(request)?;
+        self.check_cluster(&request.get_ref().cluster_id)?;
+        let caller = Caller { replica: replica_of(request.get_ref().replica_id)?, name, region };
+        let is_known = is_member(&self.core.view.borrow(), &caller, request.get_ref().epoch)?;
+        self.check_called(request.get_ref().to_replica_id)?;
+        self.check_founded_once(&caller)?;
+        if !is_known && !self.core.is_introduced(&caller) {
+            let message = format!(
+                "replica {} is unknown to this node, which is checking with other members",
+                caller.replica
+            );
+            self.core.ask_about(caller);
+            return Err(Status::unavailable(message));
+        }
+        let answer = handle(parse(&request.get_ref().payload)?).await;
+        Ok(Response::new(RaftResponse { payload: payload(&answer)? }))
+    }
+
+    fn check_cluster(&self, theirs: &str) -> Result<(), Status> {
+        let ours = &self.core.local.cluster_id;
+        if theirs == ours {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!("this node belongs to cluster {ours:?}, not {theirs:?}")))
+    }
+
+    /// Raft counts a member's answers as promises that it remembers. After a lost disk this
+    /// node has the name and the address of another member, but none of its memory: were it
+    /// to answer in its place, one node's log would count as two, and a vote could be given twice.
+    fn check_called(&self, called: u32) -> Result<(), Status> {
+        let ours = u32::from(self.core.replica.0);
+        if called == ours {
+            return Ok(());
+        }
+        Err(Status::failed_precondition(format!("this node is replica {ours}, not replica {called}")))
+    }
+
+    /// A new node must have the cluster's key. A member keeps its place whatever key it has now:
+    /// who is asked here may be the one that is wrong.
+    fn check_key(&self, candidate: &Candidate, theirs: Option<KeyFingerprint>) -> Result<(), Status> {
+        let view = self.core.view.borrow();
+        let known = view.nodes.values().find(|node| node.store_id == candidate.store_id);
+        let cluster = view.cluster_key().or(self.core.local.key_fingerprint);
+        match (known, theirs, cluster) {
+            (Some(known), None, _) => {
+                let book = &self.core.meeting.book;
+                book.send_if_modified(|book| book.hear_unnumbered(known.replica, &candidate.address));
+                Ok(())
+            }
+            (None, Some(node), Some(cluster)) if node != cluster => {
+                let refusal = Refusal::WrongClusterKey { node, cluster };
+                sojourn_base::warn!(name = candidate.name, region = candidate.region, %refusal, "rejected a node");
+                Err(refused(&refusal))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The only node of a cluster has let in nobody who could call it as a member. Who does so all
+    /// the same belongs to an older cluster, in which this node had another disk.
+    fn check_founded_once(&self, caller: &Caller) -> Result<(), Status> {
+        let core = &self.core;
+        // Not the view, which may be a moment late with a node that has just been let in.
+        let state = core.states.borrow();
+        let is_alone = state.nodes.len() == 1 && state.nodes.contains_key(&core.replica);
+        if !is_alone || state.nodes.contains_key(&caller.replica) {
+            return Ok(());
+        }
+        let (name, cluster_id) = (core.local.name.clone(), core.local.cluster_id.clone());
+        let error = MembershipError::FoundedTwice { name, cluster_id, member: caller.name.clone() };
+        let status = Status::failed_precondition(error.to_string());
+        core.verdict.send_replace(Some(error));
+        Err(status)
+    }
+
+    /// Answers with a state that holds the new node, if this node hears of it in time.
+    async fn welcome(&self, replica: ReplicaId) -> Result<Response<JoinResponse>, Status> {
+        let mut view = self.core.view.clone();
+        let timeout = Duration::from_millis(self.core.config.heartbeat_ms * 2);
+        let heard = tokio::time::timeout(timeout, view.wait_for(|now| now.nodes.contains_key(&replica)));
+        // Late or not, the joiner learns the rest from the leader.
+        drop(heard.await);
+        // The newcomer serves nothing before a later state makes it active.
+        let state = ClusterState::of(&self.core.view.borrow());
+        Ok(Response::new(JoinResponse { replica_id: u32::from(replica.0), state: payload(&state)? }))
+    }
+}
+
+/// The node that calls, by its certificate.
+pub(super) fn caller<T>(request: &Request<T>) -> Result<(String, String), Status> {
+    match request.extensions().get::<PeerIdentity>() {
+        Some(PeerIdentity::Node { name, region }) => Ok((name.clone(), region.clone())),
+        Some(PeerIdentity::Client { .. }) => {
+            Err(Status::permission_denied("only nodes may call this service"))
+        }
+        None => Err(Status::unauthenticated("a node certificate is required")),
+    }
+}
+
+fn check_member(view: &Membership, name: &str, region: &str) -> Result<(), Status> {
+    let mut of_caller = view.nodes.values().filter(|node| node.name == name && node.region == region);
+    // The newest of that name counts: a removed node's name may be in use again.
+    match of_caller.next_back() {
+        Some(node) if node.state == NodeState::Removed => {
+            Err(refused(&Refusal::Removed { replica: node.replica }))
+        }
+        Some(_) => Ok(()),
+        None => Err(Status::permission_denied("only cluster members may propose changes")),
+    }
+}
+
+/// A removal is for ever, so that whoever knows of one may tell; no leader is needed.
+fn check_not_removed(view: &Membership, store_id: &str, epoch: u64) -> Result<(), Status> {
+    let is_removed = |node: &&Node| node.state == NodeState::Removed && node.store_id == store_id;
+    match view.nodes.values().find(is_removed) {
+        Some(node) if !sojourn_model::injected_bug!(RemovedNodeIsLetIn) => {
+            Err(removed(view, node.replica, epoch))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Tells a removed node that it is, unless the cluster has gone on elsewhere without this node: then
+/// it is this one that is about to hear of its own removal.
+fn removed(view: &Membership, replica: ReplicaId, epoch: u64) -> Status {
+    if Lineage::of_epoch(epoch) > Lineage::of_epoch(view.epoch) {
+        return Status::unavailable(
+            "the caller has been through a majority recovery that this node was not part of",
+        );
+    }
+    refused(&Refusal::Removed { replica })
+}
+
+fn replica_of(id: u32) -> Result<ReplicaId, Status> {
+    let replica = u16::try_from(id).ok().filter(|id| (1..=REPLICA_ID_MAX).contains(id)).map(ReplicaId);
+    replica.ok_or_else(|| Status::invalid_argument(format!("replica_id must be 1 to {REPLICA_ID_MAX}")))
+}
+
+/// Whether a caller is a member as far as this node knows: false if it has not heard of the id, which
+/// may be newer than its state.
+///
+/// # Errors
+/// The id was removed, or belongs to another node than the certificate.
+fn is_member(view: &Membership, caller: &Caller, epoch: u64) -> Result<bool, Status> {
+    let Some(node) = view.nodes.get(&caller.replica) else { return Ok(false) };
+    if node.state == NodeState::Removed {
+        return Err(removed(view, caller.replica, epoch));
+    }
+    if (&node.name, &node.region) != (&caller.name, &caller.region) {
+        return Err(Status::permission_denied(
+            "the replica ID does not belong to the node in the certificate",
+        ));
+    }
+    Ok(true)
+}
+
+fn parse<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Status> {
+    disk::decode(bytes).map_err(|error| Status::invalid_argument(error.to_string()))
+}
+
+fn payload(value: &impl Serialize) -> Result<Bytes, Status> {
+    disk::encode(value).map(Bytes::from).map_err(|error| Status::internal(error.to_string()))
+}
+
+/// The refusal travels in the details, so that the caller can tell which it is.
+pub(super) fn refused(refusal: &Refusal) -> Status {
+    let code = match refusal {
+        Refusal::NotFounded => Code::Unavailable,
+        Refusal::NameTaken { .. } | Refusal::DiskTaken { .. } => Code::AlreadyExists,
+        Refusal::Invalid { .. } => Code::InvalidArgument,
+        _ => Code::PermissionDenied,
+    };
+    let details = disk::encode(refusal).unwrap_or_default();
+    Status::with_details(code, refusal.to_string(), details.into())
+}
+
+fn status(error: MembershipError) -> Status {
+    match error {
+        MembershipError::Refused(refusal) => refused(&refusal),
+        MembershipError::RefusedByPeer { .. } => Status::permission_denied(error.to_string()),
+        _ => Status::unavailable(error.to_string()),
+    }
+}

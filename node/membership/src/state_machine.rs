@@ -1,0 +1,215 @@
+//! Raft's state machine: [`ClusterState`], persisted whole after each batch of entries.
+
+use std::io::Cursor;
+use std::sync::Arc;
+
+use openraft::storage::RaftStateMachine;
+use openraft::{AnyError, EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use sojourn_storage::store::keys::RaftKey;
+use sojourn_storage::store::{Batch, Store, StoreError};
+use tokio::sync::watch;
+
+use super::disk::{self, Disk};
+use super::raft_types::{
+    Entry, LogId, Snapshot, SnapshotMeta, StorageError, StorageIoError, StoredMembership, TypeConfig,
+};
+use super::{ChangeOutcome, ClusterState};
+
+/// Everything that applying the log has led to.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Applied {
+    pub(super) last: Option<LogId>,
+    pub(super) membership: StoredMembership,
+    pub(super) state: ClusterState,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(super) struct StoredSnapshot {
+    pub(super) meta: SnapshotMeta,
+    pub(super) state: ClusterState,
+}
+
+/// The last entry of the newest snapshot on the disk. Raft builds snapshots while it installs those of a
+/// leader, and an older one must not replace a newer one: the log before that is gone. Held while one is
+/// written.
+type Newest = Arc<Mutex<Option<LogId>>>;
+
+pub(super) struct StateMachine {
+    disk: Disk,
+    newest: Newest,
+    applied: Applied,
+    states: watch::Sender<Arc<ClusterState>>,
+}
+
+/// Builds a snapshot of the moment it was made at.
+pub(super) struct SnapshotBuilder {
+    disk: Disk,
+    newest: Newest,
+    applied: Applied,
+}
+
+impl StateMachine {
+    /// Reads what was applied before, and publishes it.
+    pub(super) async fn open(disk: Disk) -> Result<(Self, watch::Receiver<Arc<ClusterState>>), StoreError> {
+        let applied: Applied = disk.read(RaftKey::StateMachine).await?.unwrap_or_default();
+        let stored: Option<StoredSnapshot> = disk.read(RaftKey::Snapshot).await?;
+        let newest = Arc::new(Mutex::new(stored.and_then(|stored| stored.meta.last_log_id)));
+        let (states, watch) = watch::channel(Arc::new(applied.state.clone()));
+        Ok((Self { disk, newest, applied, states }, watch))
+    }
+
+    async fn persist(&self, snapshot: Option<&StoredSnapshot>) -> Result<(), StoreError> {
+        let mut batch = Batch::default();
+        disk::put(&mut batch, RaftKey::StateMachine, &self.applied)?;
+        match snapshot {
+            Some(snapshot) => write_snapshot(&self.disk, &self.newest, batch, snapshot).await?,
+            None => self.disk.write(batch).await?,
+        }
+        self.states.send_replace(Arc::new(self.applied.state.clone()));
+        Ok(())
+    }
+}
+
+/// Writes a snapshot and what `batch` has; neither, if there is a newer one.
+async fn write_snapshot(
+    disk: &Disk,
+    newest: &Newest,
+    mut batch: Batch,
+    snapshot: &StoredSnapshot,
+) -> Result<(), StoreError> {
+    disk::put(&mut batch, RaftKey::Snapshot, snapshot)?;
+    let (newest, last) = (newest.clone(), snapshot.meta.last_log_id);
+    let write = move |store: &dyn Store| {
+        let mut newest = newest.lock();
+        if last < *newest {
+            return Ok(());
+        }
+        store.apply(batch)?;
+        store.sync()?;
+        *newest = last;
+        Ok(())
+    };
+    disk.run(write).await
+}
+
+impl Applied {
+    pub(super) fn apply(&mut self, entry: Entry) -> ChangeOutcome {
+        self.last = Some(entry.log_id);
+        let outcome = match entry.payload {
+            EntryPayload::Blank => ChangeOutcome::Done,
+            EntryPayload::Membership(membership) => {
+                self.membership = StoredMembership::new(Some(entry.log_id), membership);
+                ChangeOutcome::Done
+            }
+            EntryPayload::Normal(change) => {
+                let (state, outcome) = std::mem::take(&mut self.state).apply(&change);
+                self.state = state;
+                outcome
+            }
+        };
+        self.state.epoch = entry.log_id.index;
+        outcome
+    }
+}
+
+impl RaftStateMachine<TypeConfig> for StateMachine {
+    type SnapshotBuilder = SnapshotBuilder;
+
+    async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
+        Ok((self.applied.last, self.applied.membership.clone()))
+    }
+
+    async fn apply<I>(&mut self, entries: I) -> Result<Vec<ChangeOutcome>, StorageError>
+    where
+        I: IntoIterator<Item = Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let outcomes = entries.into_iter().map(|entry| self.applied.apply(entry)).collect();
+        let failed = |error| StorageIoError::write_state_machine(AnyError::new(&error));
+        self.persist(None).await.map_err(failed)?;
+        Ok(outcomes)
+    }
+
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
+        let (disk, newest) = (self.disk.clone(), self.newest.clone());
+        SnapshotBuilder { disk, newest, applied: self.applied.clone() }
+    }
+
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Cursor<Vec<u8>>>, StorageError> {
+        Ok(Box::default())
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMeta,
+        snapshot: Box<Cursor<Vec<u8>>>,
+    ) -> Result<(), StorageError> {
+        let failed = |error| StorageIoError::write_snapshot(Some(meta.signature()), AnyError::new(&error));
+        let state: ClusterState = disk::decode(snapshot.get_ref()).map_err(failed)?;
+        let stored = StoredSnapshot { meta: meta.clone(), state: state.clone() };
+        self.applied = Applied { last: meta.last_log_id, membership: meta.last_membership.clone(), state };
+        self.persist(Some(&stored)).await.map_err(failed)?;
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, StorageError> {
+        let failed = |error: StoreError| StorageIoError::read_snapshot(None, AnyError::new(&error));
+        let stored: Option<StoredSnapshot> = self.disk.read(RaftKey::Snapshot).await.map_err(failed)?;
+        let opened = |stored: StoredSnapshot| {
+            let bytes = disk::encode(&stored.state)?;
+            Ok(Snapshot { meta: stored.meta, snapshot: Box::new(Cursor::new(bytes)) })
+        };
+        Ok(stored.map(opened).transpose().map_err(failed)?)
+    }
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+    async fn build_snapshot(&mut self) -> Result<Snapshot, StorageError> {
+        let failed = |error: StoreError| StorageIoError::write_snapshot(None, AnyError::new(&error));
+        let snapshot_id = self.applied.last.map_or_else(|| "empty".to_owned(), |last| last.to_string());
+        let meta = SnapshotMeta {
+            last_log_id: self.applied.last,
+            last_membership: self.applied.membership.clone(),
+            snapshot_id,
+        };
+        let bytes = disk::encode(&self.applied.state).map_err(failed)?;
+        let stored = StoredSnapshot { meta: meta.clone(), state: self.applied.state.clone() };
+        write_snapshot(&self.disk, &self.newest, Batch::default(), &stored).await.map_err(failed)?;
+        Ok(Snapshot { meta, snapshot: Box::new(Cursor::new(bytes)) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::CommittedLeaderId;
+    use sojourn_base::env::Environment;
+    use sojourn_storage::store::{SimDisk, Store};
+
+    use super::*;
+
+    fn log_id(index: u64) -> LogId {
+        LogId::new(CommittedLeaderId::new(1, 1), index)
+    }
+
+    #[tokio::test]
+    async fn a_snapshot_that_was_begun_earlier_does_not_replace_an_installed_one() {
+        let store: Arc<dyn Store> = Arc::new(SimDisk::default().open());
+        let disk = || Disk::new(store.clone(), Environment::real().spawn);
+        let (mut machine, _states) = StateMachine::open(disk()).await.unwrap();
+        machine.applied.last = Some(log_id(3));
+        let mut late = machine.get_snapshot_builder().await;
+        let last_log_id = Some(log_id(9));
+        let meta = SnapshotMeta { last_log_id, snapshot_id: "9".into(), ..SnapshotMeta::default() };
+        let state = disk::encode(&ClusterState::default()).unwrap();
+        machine.install_snapshot(&meta, Box::new(Cursor::new(state))).await.unwrap();
+        late.build_snapshot().await.unwrap();
+        let held = machine.get_current_snapshot().await.unwrap().unwrap();
+        assert_eq!(held.meta.last_log_id, last_log_id);
+        let (mut again, _states) = StateMachine::open(disk()).await.unwrap();
+        late.build_snapshot().await.unwrap();
+        assert_eq!(again.get_current_snapshot().await.unwrap().unwrap().meta.last_log_id, last_log_id);
+        assert_eq!(again.applied_state().await.unwrap().0, last_log_id);
+    }
+}

@@ -1,0 +1,256 @@
+//! Nodes whose channels are pipes in memory, and a clock that tokio controls.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use sojourn_base::env::{Clock, Environment, SharedRng, Spawn, TcpNetwork, TokioSpawn};
+use sojourn_base::security::{KeyFingerprint, PeerIdentity};
+use sojourn_base::transport::{PeerChannels, PeerExpectation};
+use sojourn_storage::store::SimDisk;
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tonic::service::Routes;
+use tonic::transport::server::Connected;
+use tonic::transport::{Channel, Endpoint, Server, Uri};
+
+use crate::*;
+
+/// Who answers at which address.
+#[derive(Default)]
+pub(super) struct Switchboard {
+    doors: Mutex<BTreeMap<String, mpsc::UnboundedSender<io::Result<Pipe>>>>,
+    machines: Mutex<u64>,
+    /// Addresses whose open connections are broken.
+    closed: Mutex<BTreeSet<String>>,
+}
+
+impl Switchboard {
+    /// Nobody reaches an address any more; it still reaches others.
+    pub(super) fn close(&self, address: &str) {
+        self.doors.lock().remove(address);
+        self.closed.lock().insert(address.to_owned());
+    }
+}
+
+/// The server's end of a connection.
+pub(super) struct Pipe {
+    stream: DuplexStream,
+    identity: PeerIdentity,
+    to: String,
+    board: Arc<Switchboard>,
+}
+
+impl Connected for Pipe {
+    type ConnectInfo = PeerIdentity;
+
+    fn connect_info(&self) -> PeerIdentity {
+        self.identity.clone()
+    }
+}
+
+impl AsyncRead for Pipe {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.board.closed.lock().contains(&self.to) {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        Pin::new(&mut self.stream).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Pipe {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+pub(super) struct TestChannels {
+    pub(super) board: Arc<Switchboard>,
+    pub(super) identity: PeerIdentity,
+    pub(super) open: Mutex<BTreeMap<(String, PeerExpectation), Channel>>,
+}
+
+impl PeerChannels for TestChannels {
+    fn forget(&self, _: &str, _: &PeerExpectation) {}
+
+    fn channel(&self, address: &str, expect: PeerExpectation) -> Channel {
+        let (board, identity, to) = (self.board.clone(), self.identity.clone(), address.to_owned());
+        let connect = move |_: Uri| {
+            let door = board.doors.lock().get(&to).cloned();
+            let (near, stream) = duplex(64 << 10);
+            let pipe = Pipe { stream, identity: identity.clone(), to: to.clone(), board: board.clone() };
+            let taken = door.is_some_and(|door| door.send(Ok(pipe)).is_ok());
+            std::future::ready(match taken {
+                true => Ok(TokioIo::new(near)),
+                false => Err(io::Error::from(io::ErrorKind::ConnectionRefused)),
+            })
+        };
+        let open =
+            || Endpoint::from_static("http://peer").connect_with_connector_lazy(tower::service_fn(connect));
+        self.open.lock().entry((address.to_owned(), expect)).or_insert_with(open).clone()
+    }
+}
+
+struct TestClock(tokio::time::Instant);
+
+impl Clock for TestClock {
+    fn wall_ms(&self) -> u64 {
+        0
+    }
+
+    fn monotonic(&self) -> Duration {
+        self.0.elapsed()
+    }
+}
+
+/// Runs disk work at once: the disk is memory, and time must not pass meanwhile.
+struct TestSpawn;
+
+impl Spawn for TestSpawn {
+    fn spawn(&self, name: &'static str, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        TokioSpawn.spawn(name, task);
+    }
+
+    fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
+}
+
+#[allow(clippy::disallowed_methods, reason = "tokio's time is under control in tests")]
+pub(super) fn environment(seed: u64) -> Environment {
+    Environment {
+        clock: Arc::new(TestClock(tokio::time::Instant::now())),
+        rng: SharedRng::from_seed(seed),
+        network: Arc::new(TcpNetwork),
+        spawn: Arc::new(TestSpawn),
+    }
+}
+
+/// The fingerprint of a cluster key.
+pub(super) fn key(byte: u8) -> KeyFingerprint {
+    KeyFingerprint::from_bytes(&[byte; 8]).unwrap()
+}
+
+/// A machine: its disk outlives its runs.
+pub(super) struct Machine {
+    pub(super) local: LocalNode,
+    pub(super) config: MembershipConfig,
+    pub(super) disk: SimDisk,
+    pub(super) board: Arc<Switchboard>,
+    pub(super) seed: u64,
+    running: Option<(Members, CancellationToken)>,
+}
+
+impl Machine {
+    pub(super) fn new(board: &Arc<Switchboard>, name: &str, region: &str) -> Self {
+        let local = LocalNode {
+            zone: String::new(),
+            cluster_id: "dev".to_owned(),
+            name: name.to_owned(),
+            region: region.to_owned(),
+            advertise: format!("{name}:7000"),
+            weight: 1,
+            bootstrap: name == "eu-1",
+            bootstrap_wait: Some(Duration::from_secs(2)),
+            seeds: vec!["eu-1:7000".to_owned(), "us-1:7000".to_owned()],
+            key_fingerprint: Some(key(1)),
+            key_file: "cluster.key".to_owned(),
+        };
+        let mut machines = board.machines.lock();
+        *machines += 1;
+        let seed = *machines * 1000;
+        drop(machines);
+        let config = MembershipConfig { partition_count: 16, ..MembershipConfig::default() };
+        Self { local, config, disk: SimDisk::new(), board: board.clone(), seed, running: None }
+    }
+
+    /// Listens at its address from now on; who was connected before must dial again.
+    fn serve(&self, routes: Routes) -> CancellationToken {
+        let (door, connections) = mpsc::unbounded_channel();
+        self.board.doors.lock().insert(self.local.advertise.clone(), door);
+        let stop = CancellationToken::new();
+        let connections = UnboundedReceiverStream::new(connections);
+        let stopped = stop.clone().cancelled_owned();
+        let served = Server::builder().add_routes(routes).serve_with_incoming_shutdown(connections, stopped);
+        TokioSpawn.spawn("server", Box::pin(async move { drop(served.await) }));
+        stop
+    }
+
+    pub(super) async fn start(&mut self) -> Result<(), MembershipError> {
+        self.seed += 1;
+        let lobby = Lobby::default();
+        let early = self.serve(Routes::new(lobby.service()));
+        let started = self.enter(&lobby).await;
+        early.cancel();
+        match started {
+            Ok(members) => {
+                let stop = self.serve(Routes::new(members.service()));
+                self.running = Some((members, stop));
+                Ok(())
+            }
+            Err(error) => {
+                self.board.doors.lock().remove(&self.local.advertise);
+                Err(error)
+            }
+        }
+    }
+
+    async fn enter(&self, lobby: &Lobby) -> Result<Members, MembershipError> {
+        let identity =
+            PeerIdentity::Node { name: self.local.name.clone(), region: self.local.region.clone() };
+        let channels = TestChannels { board: self.board.clone(), identity, open: Mutex::default() };
+        let store = Arc::new(self.disk.open());
+        let (local, config) = (self.local.clone(), self.config.clone());
+        Members::start(local, config, store, environment(self.seed), Arc::new(channels), lobby).await
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    pub(super) fn members(&self) -> &Members {
+        &self.running.as_ref().expect("the machine runs").0
+    }
+
+    pub(super) async fn stop(&mut self) {
+        if let Some((members, stop)) = self.running.take() {
+            self.board.doors.lock().remove(&self.local.advertise);
+            stop.cancel();
+            members.shutdown().await;
+        }
+    }
+
+    /// Waits, at most two simulated minutes, until this node's view is as wanted.
+    pub(super) async fn until(&self, what: &str, wanted: impl Fn(&Membership) -> bool) -> Arc<Membership> {
+        let mut watch = self.members().watch();
+        let seen = tokio::time::timeout(Duration::from_secs(120), watch.wait_for(|view| wanted(view)));
+        match seen.await {
+            Ok(view) => view.expect("the membership runs").clone(),
+            Err(_) => panic!("{}: never {what}: {:?}", self.local.name, self.members().current()),
+        }
+    }
+}

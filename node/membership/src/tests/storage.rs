@@ -1,0 +1,82 @@
+use std::sync::Arc;
+
+use futures::FutureExt;
+use openraft::testing::{StoreBuilder, Suite};
+use openraft::{CommittedLeaderId, EntryPayload, RaftLogReader};
+use sojourn_storage::store::keys::RaftKey;
+use sojourn_storage::store::{Batch, SimDisk, Store, StoreError, Tree};
+
+use super::cluster::cluster;
+use super::harness::environment;
+use crate::disk::{self, Disk};
+use crate::log_store::LogStore;
+use crate::raft_types::{Entry, LogId, StorageError, TypeConfig};
+use crate::state_machine::StateMachine;
+
+struct Builder;
+
+impl StoreBuilder<TypeConfig, LogStore, StateMachine> for Builder {
+    async fn build(&self) -> Result<((), LogStore, StateMachine), StorageError> {
+        let disk = Disk::new(Arc::new(SimDisk::new().open()), environment(1).spawn);
+        let (machine, _) = StateMachine::open(disk.clone()).await.unwrap();
+        Ok(((), LogStore::new(disk), machine))
+    }
+}
+
+#[tokio::test]
+async fn entries_behind_a_purge_are_not_sent_as_if_they_were_the_first() {
+    let disk = Disk::new(Arc::new(SimDisk::new().open()), environment(1).spawn);
+    let entry = |index| {
+        let log_id = LogId::new(CommittedLeaderId::new(3, 1), index);
+        Entry { log_id, payload: EntryPayload::Blank }
+    };
+    let mut batch = Batch::default();
+    for index in 48..50 {
+        disk::put(&mut batch, RaftKey::Log(index), &entry(index)).unwrap();
+    }
+    disk.write(batch).await.unwrap();
+    let mut log = LogStore::new(disk);
+    assert!(log.limited_get_log_entries(0, 50).await.unwrap().is_empty());
+    assert_eq!(log.limited_get_log_entries(48, 50).await.unwrap().len(), 2);
+}
+
+#[tokio::test]
+async fn who_follows_the_disk_learns_of_a_failure_under_any_work() {
+    type Work = fn(&dyn Store) -> Result<(), StoreError>;
+    let works: [Work; 5] = [
+        |store| store.get(Tree::Raft, b"key").map(drop),
+        |store| store.last_before(Tree::Raft, b"key").map(drop),
+        |store| store.scan(Tree::Raft, b"a", b"b", 1).map(drop),
+        |store| store.apply(Batch::default()),
+        |store| store.sync(),
+    ];
+    for work in works {
+        let sim = SimDisk::new();
+        let disk = Disk::new(Arc::new(sim.open()), environment(1).spawn);
+        let damaged = |_: &dyn Store| Err::<(), _>(disk::decode::<Entry>(b"no entry").unwrap_err());
+        disk.run(work).await.unwrap();
+        disk.run(damaged).await.unwrap_err();
+        assert!(disk.failed().now_or_never().is_none(), "a damaged value says nothing of others");
+        sim.set_failing(true);
+        disk.clone().run(work).await.unwrap_err();
+        sim.set_failing(false);
+        disk.run(work).await.unwrap();
+        assert!(disk.failed().now_or_never().is_some(), "what failed once is not trusted again");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_look_at_the_end_of_rafts_log_tells_that_the_disk_has_failed() {
+    let machines = cluster(1, 1).await;
+    let members = machines[0].members();
+    members.log_end().await.unwrap();
+    assert!(members.disk_failed().now_or_never().is_none());
+    machines[0].disk.set_failing(true);
+    members.log_end().await.unwrap_err();
+    assert!(members.disk_failed().now_or_never().is_some());
+}
+
+#[test]
+fn the_storage_keeps_rafts_contract() {
+    Suite::test_all(Builder).unwrap();
+}

@@ -1,0 +1,74 @@
+//! PURE. Keeps zones out of the Raft log until every member supports them.
+//!
+//! Each node computes the layout from the committed state. An earlier release ignores zones, and would compute another.
+
+use std::collections::BTreeMap;
+
+use sojourn_model::session::ReplicaId;
+
+use super::{AddressBook, Change, Node, NodeState, Refusal};
+
+fn members(nodes: &BTreeMap<ReplicaId, Node>) -> impl Iterator<Item = &Node> {
+    nodes.values().filter(|node| node.state != NodeState::Removed)
+}
+
+fn are_in_use(nodes: &BTreeMap<ReplicaId, Node>) -> bool {
+    members(nodes).any(|node| !node.zone.is_empty())
+}
+
+/// Removes the zone from a join while a member may not support it. The node repeats its join until the zone is committed.
+pub(super) fn withhold(change: &mut Change, nodes: &BTreeMap<ReplicaId, Node>, book: &AddressBook) {
+    if let Change::Join(candidate) = change
+        && !are_in_use(nodes)
+        && !members(nodes).all(|node| book.supports_zones(node.replica))
+    {
+        candidate.zone.clear();
+    }
+}
+
+/// Rejects a node of an earlier release once zones are in use.
+pub(super) fn check_joiner(nodes: &BTreeMap<ReplicaId, Node>, supports_zones: bool) -> Result<(), Refusal> {
+    if supports_zones || !are_in_use(nodes) {
+        return Ok(());
+    }
+    let rule =
+        "must be upgraded: it does not support the availability zones that this cluster uses".to_owned();
+    Err(Refusal::Invalid { what: "the node's release".to_owned(), rule })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Announcement, Candidate, ClusterState};
+
+    fn candidate(name: &str, zone: &str) -> Candidate {
+        let (region, address) = ("eu".into(), format!("{name}:1"));
+        let (name, store_id, zone) = (name.into(), name.into(), zone.into());
+        Candidate { name, region, address, weight: 1, zone, store_id, keeps_weight: false }
+    }
+
+    #[test]
+    fn zones_and_earlier_releases_never_meet() {
+        let node = candidate("a", "");
+        let found =
+            Change::Found { cluster_id: "c".into(), partition_count: 4, replicas_per_region: 3, node };
+        let (state, _) = ClusterState::default().apply(&found);
+        let mut book = AddressBook::default();
+        let announced =
+            |supports_zones| Announcement { address: "a:1".into(), number: 1, key: None, supports_zones };
+        let joined = |book: &AddressBook| {
+            let mut join = Change::Join(candidate("b", "z1"));
+            withhold(&mut join, &state.nodes, book);
+            state.clone().apply(&join).0.nodes
+        };
+
+        book.hear(ReplicaId(1), announced(false));
+        assert_eq!(joined(&book)[&ReplicaId(2)].zone, "");
+        assert_eq!(check_joiner(&joined(&book), false), Ok(()));
+
+        book.hear(ReplicaId(1), announced(true));
+        assert_eq!(joined(&book)[&ReplicaId(2)].zone, "z1");
+        assert!(check_joiner(&joined(&book), false).is_err());
+        assert_eq!(check_joiner(&joined(&book), true), Ok(()));
+    }
+}

@@ -1,0 +1,22 @@
+//! Records of principals as made-up replicas write them.
+
+use crate::command::{Changes, Command, Create, Update};
+use crate::session::{Dot, Session, SessionLimits};
+use crate::step::Step;
+use crate::step::testing::take;
+
+/// Writes changes to a record, which is made if there is none.
+pub(super) fn write(record: &mut Option<Session>, changes: Changes, dot: Dot, now_ms: u64) -> Step {
+    let command = match record {
+        Some(_) => Command::Update(Update { changes, ..Update::default() }),
+        None => Command::Create(Create {
+            namespace: "shop".into(),
+            idle_timeout_ms: 1_000_000,
+            absolute_timeout_ms: 1_000_000,
+            changes,
+        }),
+    };
+    let done = take(record.take(), &command, dot, now_ms, &SessionLimits::global());
+    *record = Some(done.state.clone());
+    done
+}

@@ -1,0 +1,143 @@
+//! The first part of a record: version, flags, namespace, origins, birth.
+
+use super::origins::Origins;
+use super::read::Reader;
+use super::write::Writer;
+use super::{DecodeError, EPOCH_MS, VERSION, VERSION_WITH_GENERATION};
+use crate::session::{Birth, Generation, Session, Stamp};
+
+/// Times are written in the longest of these units, in milliseconds, that loses nothing.
+const UNITS_MS: [u64; 3] = [1, 1_000, 60_000];
+
+pub(super) const REVOKED: u8 = 1;
+const COMPLETE: u8 = 2;
+const UNIT_SHIFT: u8 = 2;
+const VERSION_SHIFT: u8 = 4;
+
+/// The head of a record, its namespace still in place.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Head<'a> {
+    pub(crate) revoked: bool,
+    pub(crate) complete: bool,
+    pub(crate) namespace: &'a str,
+    pub(crate) created: Stamp,
+    pub(crate) absolute_deadline_ms: u64,
+    pub(crate) idle_timeout_ms: u64,
+    pub(crate) generation: Generation,
+    pub(crate) tag: u8,
+}
+
+impl<'a> Head<'a> {
+    pub(super) fn of(session: &'a Session) -> Self {
+        let Birth { ref namespace, created, absolute_deadline_ms, idle_timeout_ms, generation, tag } =
+            session.birth;
+        let (revoked, complete) = (session.body().is_none(), session.complete);
+        Self { revoked, complete, namespace, created, absolute_deadline_ms, idle_timeout_ms, generation, tag }
+    }
+
+    pub(crate) fn birth(&self) -> Birth {
+        let Self { namespace, created, absolute_deadline_ms, idle_timeout_ms, generation, tag, .. } = *self;
+        Birth { namespace: namespace.into(), created, absolute_deadline_ms, idle_timeout_ms, generation, tag }
+    }
+}
+
+/// Whether an encoded record or fragment is a tombstone, judged by its first byte.
+pub fn is_revocation(record: &[u8]) -> bool {
+    record.first().is_some_and(|flags| flags & REVOKED != 0)
+}
+
+pub(super) fn write(out: &mut Writer, head: &Head<'_>, origins: &Origins) {
+    let Head { revoked, complete, .. } = *head;
+    let lifetime_ms = head.absolute_deadline_ms.wrapping_sub(head.created.wall_ms());
+    let unit = longest_unit(lifetime_ms, head.idle_timeout_ms);
+    let unit_ms = UNITS_MS[usize::from(unit)];
+    // A revocation is complete by itself.
+    let complete = revoked || complete;
+    let version = if head.generation == Generation::NONE { VERSION } else { VERSION_WITH_GENERATION };
+    out.byte(version << VERSION_SHIFT | unit << UNIT_SHIFT | u8::from(complete) << 1 | u8::from(revoked));
+    if version == VERSION_WITH_GENERATION {
+        let horizon = head.generation.horizon_number();
+        out.varint(horizon.map_or(0, |number| number + 1));
+        if horizon.is_none() {
+            out.varint(head.generation.epoch);
+        }
+        out.varint(u64::from(head.generation.renewal) << 2 | u64::from(head.tag & 3));
+    }
+    out.bytes(head.namespace.as_bytes());
+    origins.write(out);
+    out.hlc(head.created.hlc, EPOCH_MS);
+    out.varint(lifetime_ms / unit_ms);
+    out.varint(head.idle_timeout_ms / unit_ms);
+}
+
+#[inline(always)]
+pub fn read<'a>(reader: &mut Reader<'a>) -> Result<(Head<'a>, Origins), DecodeError> {
+    let flags = reader.byte()?;
+    let (generation, tag) = read_generation(reader, flags)?;
+    let (revoked, complete) = (flags & REVOKED != 0, flags & COMPLETE != 0);
+    if revoked && !complete {
+        return Err(DecodeError::Malformed("revocation is marked incomplete"));
+    }
+    let namespace = reader.str()?;
+    let origins = Origins::read(reader)?;
+    let created = Stamp { hlc: reader.hlc(EPOCH_MS)?, origin: origins.creator() };
+    let unit = flags >> UNIT_SHIFT & 3;
+    let lifetime_ms = read_time(reader, unit)?;
+    let idle_timeout_ms = read_time(reader, unit)?;
+    if unit != longest_unit(lifetime_ms, idle_timeout_ms) {
+        return Err(DecodeError::Malformed("non-canonical time unit"));
+    }
+    let absolute_deadline_ms = created.wall_ms().wrapping_add(lifetime_ms);
+    Ok((
+        Head {
+            revoked,
+            complete,
+            namespace,
+            created,
+            absolute_deadline_ms,
+            idle_timeout_ms,
+            generation,
+            tag,
+        },
+        origins,
+    ))
+}
+
+/// The generation and the tag, which follow the flags in version 2.
+#[inline(always)]
+pub(super) fn read_generation(reader: &mut Reader<'_>, flags: u8) -> Result<(Generation, u8), DecodeError> {
+    const MALFORMED: DecodeError = DecodeError::Malformed("non-canonical generation");
+    match flags >> VERSION_SHIFT {
+        VERSION => return Ok((Generation::NONE, 0)),
+        VERSION_WITH_GENERATION => {}
+        found => return Err(DecodeError::Version { found, expected: VERSION_WITH_GENERATION }),
+    }
+    let horizon = reader.varint()?.checked_sub(1);
+    let epoch = match horizon {
+        Some(number) => Generation::horizon_epoch(number).ok_or(MALFORMED)?,
+        None => reader.varint()?,
+    };
+    let packed = reader.varint()?;
+    let generation = Generation { epoch, renewal: u32::try_from(packed >> 2).map_err(|_| MALFORMED)? };
+    if generation == Generation::NONE || generation.horizon_number() != horizon {
+        return Err(MALFORMED);
+    }
+    Ok((generation, packed as u8 & 3))
+}
+
+#[inline(always)]
+fn read_time(reader: &mut Reader<'_>, unit: u8) -> Result<u64, DecodeError> {
+    let unit_ms = UNITS_MS.get(usize::from(unit)).ok_or(DecodeError::Malformed("unknown time unit"))?;
+    reader.varint()?.checked_mul(*unit_ms).ok_or(DecodeError::Malformed("time exceeds 64 bits"))
+}
+
+fn longest_unit(lifetime_ms: u64, idle_timeout_ms: u64) -> u8 {
+    let fits = |unit_ms: u64| lifetime_ms.is_multiple_of(unit_ms) && idle_timeout_ms.is_multiple_of(unit_ms);
+    if fits(60_000) {
+        2
+    } else if fits(1_000) {
+        1
+    } else {
+        0
+    }
+}

@@ -1,0 +1,66 @@
+//! Variable-length integers: 7 bits a byte, the lowest first; the high bit says that more follow (LEB128, as in
+//! protobuf).
+
+/// Why no integer could be read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum VarintError {
+    /// The bytes end too early.
+    Short,
+    /// A number has more than 64 bits or does not fit its field.
+    TooBig,
+}
+
+/// Appends an integer: 1 byte below 128, 2 below 16 384, at most 10.
+#[allow(clippy::cast_possible_truncation)]
+pub fn put(out: &mut Vec<u8>, mut value: u64) {
+    while value >= 0x80 {
+        out.push(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.push(value as u8);
+}
+
+/// Reads an integer from the front of `rest`. A longer form than necessary is taken, too.
+pub fn take(rest: &mut &[u8]) -> Result<u64, VarintError> {
+    let mut value = 0_u64;
+    for shift in (0..64).step_by(7) {
+        let (byte, tail) = rest.split_first().ok_or(VarintError::Short)?;
+        *rest = tail;
+        let bits = u64::from(byte & 0x7f);
+        if shift == 63 && bits > 1 {
+            return Err(VarintError::TooBig);
+        }
+        value |= bits << shift;
+        if byte & 0x80 == 0 {
+            return Ok(value);
+        }
+    }
+    Err(VarintError::TooBig)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn integers_round_trip_and_a_cut_one_is_short(value: u64) {
+            let mut out = Vec::new();
+            put(&mut out, value);
+            prop_assert_eq!(take(&mut &out[..]), Ok(value));
+            prop_assert_eq!(take(&mut &out[..out.len() - 1]), Err(VarintError::Short));
+        }
+    }
+
+    #[test]
+    fn more_than_64_bits_are_refused() {
+        let mut bytes = [0xff_u8; 10];
+        bytes[9] = 1;
+        assert_eq!(take(&mut &bytes[..]), Ok(u64::MAX));
+        bytes[9] = 2;
+        assert_eq!(take(&mut &bytes[..]), Err(VarintError::TooBig));
+        assert_eq!(take(&mut &[0x80_u8; 11][..]), Err(VarintError::TooBig));
+    }
+}

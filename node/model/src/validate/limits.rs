@@ -1,0 +1,93 @@
+//! PURE. Checks a command, and the session that it would make, against the limits on sessions.
+
+use crate::session::rotation::GRACE_MS_MAX;
+use crate::session::{AttributeRef, AuthBlock, Body, Members, SessionLimits, Unread};
+
+use crate::command::{Changes, Create};
+use crate::step::StepError;
+
+pub(crate) fn check_create(create: &Create, limits: &SessionLimits) -> Result<(), StepError> {
+    within(
+        "idle_timeout_ms",
+        create.idle_timeout_ms,
+        limits.idle_timeout_ms_min,
+        limits.idle_timeout_ms_max,
+    )?;
+    within(
+        "absolute_timeout_ms",
+        create.absolute_timeout_ms,
+        limits.absolute_timeout_ms_min,
+        limits.absolute_timeout_ms_max,
+    )
+}
+
+pub(crate) fn check_changes(changes: &Changes, limits: &SessionLimits) -> Result<(), StepError> {
+    let names = (changes.set_attributes.iter().map(|(name, _)| name))
+        .chain(changes.add_counters.iter().map(|(name, _)| name))
+        .chain(changes.change_sets.iter().map(|change| &change.name));
+    for name in names {
+        check_name(name, limits)?;
+    }
+    for (_, value) in &changes.set_attributes {
+        check_value(&value.bytes, limits)?;
+    }
+    for member in changes.change_sets.iter().flat_map(|change| &change.add) {
+        at_most("member_bytes_max", member.len(), limits.member_bytes_max)?;
+    }
+    Ok(())
+}
+
+pub(crate) fn check_attribute(attribute: AttributeRef<'_>, limits: &SessionLimits) -> Result<(), StepError> {
+    check_name(attribute.name, limits)?;
+    check_value(attribute.bytes, limits)
+}
+
+fn check_name(name: &str, limits: &SessionLimits) -> Result<(), StepError> {
+    if name.is_empty() {
+        return Err(StepError::InvalidArgument { field: "name", detail: "must not be empty".into() });
+    }
+    at_most("name_bytes_max", name.len(), limits.name_bytes_max)
+}
+
+fn check_value(value: &[u8], limits: &SessionLimits) -> Result<(), StepError> {
+    at_most("value_bytes_max", value.len(), limits.value_bytes_max)
+}
+
+pub(crate) fn check_auth(auth: &AuthBlock, limits: &SessionLimits) -> Result<(), StepError> {
+    let texts = auth.methods.iter().chain(&auth.roles).map(|text| text.len()).sum::<usize>();
+    at_most("auth_bytes_max", auth.principal.len() + texts + auth.csrf_secret.len(), limits.auth_bytes_max)
+}
+
+pub(crate) fn check_grace(grace_ms: u64) -> Result<(), StepError> {
+    within("grace_ms", grace_ms, 0, GRACE_MS_MAX)
+}
+
+/// Checks the content that a session would have after a change, except for its encoded size: see
+/// [`check_encoded`].
+pub(crate) fn check_state(body: &Body, unread: &Unread, limits: &SessionLimits) -> Result<(), StepError> {
+    at_most("attributes_max", body.attributes.len() + unread.attributes, limits.attributes_max)?;
+    at_most("counters_max", body.counters.len() + unread.counters, limits.counters_max)?;
+    at_most("sets_max", body.sets.len() + unread.sets, limits.sets_max)?;
+    let members =
+        body.sets.values().map(Members::len).max().unwrap_or_default() + unread.members_of_partial_set;
+    at_most("set_members_max", members.max(unread.set_members), limits.set_members_max)
+}
+
+pub fn check_encoded(bytes: usize, limits: &SessionLimits) -> Result<(), StepError> {
+    at_most("session_bytes_max", bytes, limits.session_bytes_max)
+}
+
+fn at_most(field: &'static str, actual: usize, limit: usize) -> Result<(), StepError> {
+    if actual <= limit {
+        return Ok(());
+    }
+    Err(StepError::LimitExceeded { field, limit: limit as u64, actual: actual as u64 })
+}
+
+fn within(field: &'static str, actual: u64, min: u64, max: u64) -> Result<(), StepError> {
+    if (min..=max).contains(&actual) {
+        return Ok(());
+    }
+    let detail = format!("must be {min} to {max}");
+    Err(StepError::InvalidArgument { field, detail })
+}

@@ -1,0 +1,110 @@
+//! PURE. Patterns of Redis: `*`, `?`, `[a-c]`, `[^a]` and `\`.
+
+/// The steps that one command may spend on patterns: some tens of milliseconds.
+pub(crate) const STEPS_MAX: usize = 16 << 20;
+
+/// Whether a name matches; `None` if the steps run out. Their number can reach the product of both lengths.
+pub(crate) fn matches(pattern: &[u8], name: &[u8], steps_left: &mut usize) -> Option<bool> {
+    let mut spend = |steps: usize| {
+        *steps_left = steps_left.saturating_sub(steps);
+        (*steps_left > 0).then_some(())
+    };
+    let (mut at, mut position) = (0, 0);
+    // Where the last star stands, and what it has taken so far.
+    let mut star: Option<(usize, usize)> = None;
+    while position < name.len() {
+        // A set is scanned to its end, which the pattern's length bounds.
+        spend(if pattern.get(at) == Some(&b'[') { pattern.len() - at } else { 1 })?;
+        if &pattern[at..] == b"*" {
+            return Some(true);
+        }
+        if pattern.get(at) == Some(&b'*') {
+            star = Some((at, position));
+            at += 1;
+            continue;
+        }
+        match (one(&pattern[at..], name[position]), star) {
+            (Some(length), _) => (at, position) = (at + length, position + 1),
+            (None, Some((star_at, taken))) => {
+                star = Some((star_at, taken + 1));
+                (at, position) = (star_at + 1, taken + 1);
+            }
+            (None, None) => return Some(false),
+        }
+    }
+    let stars = pattern[at..].iter().take_while(|byte| **byte == b'*').count();
+    spend(stars).map(|()| at + stars == pattern.len())
+}
+
+/// How long the part of a pattern is that takes this byte.
+fn one(pattern: &[u8], byte: u8) -> Option<usize> {
+    match pattern {
+        [] => None,
+        [b'?', ..] => Some(1),
+        [b'\\', escaped, ..] => (*escaped == byte).then_some(2),
+        [b'[', set @ ..] => {
+            let is_negated = set.first() == Some(&b'^');
+            let set = &set[usize::from(is_negated)..];
+            let (mut is_in, mut at) = (false, 0);
+            // A set that is not closed ends with the pattern.
+            while at < set.len() && set[at] != b']' {
+                let (first, last, length) = match &set[at..] {
+                    [b'\\', escaped, ..] => (*escaped, *escaped, 2),
+                    [first, b'-', last, ..] => (*first.min(last), *first.max(last), 3),
+                    [first, ..] => (*first, *first, 1),
+                    [] => break,
+                };
+                is_in |= (first..=last).contains(&byte);
+                at += length;
+            }
+            let length = 1 + usize::from(is_negated) + at.min(set.len()) + usize::from(at < set.len());
+            (is_in != is_negated).then_some(length)
+        }
+        [literal, ..] => (*literal == byte).then_some(1),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_match_as_with_redis() {
+        for (pattern, name, expected) in [
+            ("spring:session:event:0:created:*", "spring:session:event:0:created:i1", true),
+            ("__keyevent@*__:expired", "__keyevent@0__:expired", true),
+            ("*", "", true),
+            ("", "", true),
+            ("", "a", false),
+            ("h?llo", "hello", true),
+            ("h?llo", "hllo", false),
+            ("h[ae]llo", "hallo", true),
+            ("h[^e]llo", "hello", false),
+            ("h[a-b]llo", "hbllo", true),
+            ("h[a-b", "hb", true),
+            ("h\\*llo", "h*llo", true),
+            ("h\\*llo", "hello", false),
+            ("a*b*c", "a-b-b-c", true),
+            ("a*b*c", "a-b-b", false),
+        ] {
+            assert_eq!(
+                matches(pattern.as_bytes(), name.as_bytes(), &mut 1_000),
+                Some(expected),
+                "{pattern} {name}"
+            );
+        }
+    }
+
+    #[test]
+    fn many_stars_take_no_time() {
+        let (pattern, name) = ("a*".repeat(1_000) + "b", "a".repeat(10_000));
+        assert_eq!(matches(pattern.as_bytes(), name.as_bytes(), &mut 100_000), Some(false));
+    }
+
+    #[test]
+    fn quadratic_patterns_run_out_of_steps() {
+        for pattern in [format!("*{}b", "a".repeat(1_000)), format!("*[{}]", "b".repeat(1_000))] {
+            assert_eq!(matches(pattern.as_bytes(), "a".repeat(10_000).as_bytes(), &mut 100_000), None);
+        }
+    }
+}

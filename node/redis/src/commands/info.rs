@@ -1,0 +1,147 @@
+//! `INFO`.
+
+use std::fmt::{Display, Write as _};
+
+use sojourn_base::telemetry::CommandCount;
+use sojourn_config::AfterDelete;
+use sojourn_service::access::Role;
+use sojourn_service::service::keys::KeyCount;
+
+use super::Args;
+use super::server::REDIS_VERSION;
+use crate::client::Client;
+use crate::error::Answer;
+use crate::keyspace::RULES_BY_TAG;
+use crate::protocol::Reply;
+
+/// The sections in the order of the reply, and whether `INFO` without arguments includes them.
+const SECTIONS: [(&str, bool); 9] = [
+    ("Server", true),
+    ("Clients", true),
+    ("Memory", true),
+    ("Persistence", true),
+    ("Stats", true),
+    ("Replication", true),
+    ("Commandstats", false),
+    ("Cluster", true),
+    ("Keyspace", true),
+];
+
+/// The reply of a node that has not opened its data yet.
+pub(crate) fn info_while_starting() -> Reply {
+    Reply::Text(format!("# Server\r\nredis_version:{REDIS_VERSION}\r\n\r\n# Persistence\r\nloading:1\r\n"))
+}
+
+/// The lines of one section.
+#[derive(Default)]
+struct Fields(String);
+
+impl Fields {
+    fn add(&mut self, name: impl Display, value: impl Display) {
+        let _ = write!(self.0, "{name}:{value}\r\n");
+    }
+}
+
+impl Client {
+    pub(super) async fn info(&self, requested: Args<'_>) -> Answer {
+        let is_named =
+            |name: &str| requested.iter().any(|section| section.eq_ignore_ascii_case(name.as_bytes()));
+        let wants_all = is_named("all") || is_named("everything");
+        let wants_default = requested.is_empty() || is_named("default");
+        let mut sections = Vec::new();
+        for (name, is_default) in SECTIONS {
+            if wants_all || wants_default && is_default || is_named(name) {
+                sections.push(format!("# {name}\r\n{}", self.section(name).await.0));
+            }
+        }
+        // This section reads every record of the region, so even `INFO all` omits it.
+        if is_named("logout_rules") {
+            sections.push(self.logout_rules().await?);
+        }
+        Ok(Reply::Text(sections.join("\r\n")))
+    }
+
+    async fn section(&self, name: &str) -> Fields {
+        let shared = &self.shared;
+        let counters = shared.keys.counters().redis();
+        let mut fields = Fields::default();
+        match name {
+            "Server" => {
+                let uptime = shared.env.clock.monotonic().saturating_sub(shared.stats.started_at).as_secs();
+                fields.add("redis_version", REDIS_VERSION);
+                fields.add("redis_mode", "standalone");
+                fields.add("server_name", "sojourn");
+                fields.add("sojourn_version", env!("CARGO_PKG_VERSION"));
+                fields.add("uptime_in_seconds", uptime);
+                fields.add("uptime_in_days", uptime / 86_400);
+            }
+            "Clients" => {
+                fields.add("connected_clients", counters.connections().open);
+                fields.add("maxclients", shared.config.connections_max);
+                fields.add("blocked_clients", 0);
+            }
+            "Memory" => {
+                let bytes = shared.keys.cache_bytes();
+                fields.add("used_memory", bytes);
+                fields.add("used_memory_human", format_args!("{:.2}M", bytes as f64 / f64::from(1 << 20)));
+                // Records that leave the cache stay on disk, so memory does not limit the keys.
+                fields.add("maxmemory", 0);
+                fields.add("maxmemory_policy", "noeviction");
+            }
+            "Persistence" => fields.add("loading", u8::from(shared.check_ready().is_err())),
+            "Stats" => {
+                let connections = counters.connections();
+                fields.add("total_connections_received", connections.accepted);
+                fields.add(
+                    "total_commands_processed",
+                    counters.commands().map(|count| count.calls).sum::<u64>(),
+                );
+                fields.add("rejected_connections", connections.rejected);
+                fields.add("evicted_keys", 0);
+                fields.add("total_error_replies", counters.commands().map(|count| count.errors).sum::<u64>());
+            }
+            "Replication" => {
+                fields.add("role", "master");
+                fields.add("connected_slaves", 0);
+            }
+            "Commandstats" => {
+                for CommandCount { name, calls, errors } in counters.commands() {
+                    // Commands are not timed one by one, but parsers expect these fields in this order.
+                    let value = format!(
+                        "calls={calls},usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls={errors}"
+                    );
+                    fields.add(format_args!("cmdstat_{name}"), value);
+                }
+            }
+            "Cluster" => fields.add("cluster_enabled", 0),
+            _ => {
+                for (database, KeyCount { keys, expiring }) in shared.stats.key_counts(shared).await {
+                    if keys > 0 && self.caller.sees(&shared.namespaces[database]) {
+                        fields.add(
+                            format_args!("db{database}"),
+                            format_args!("keys={keys},expires={expiring},avg_ttl=0"),
+                        );
+                    }
+                }
+            }
+        }
+        fields
+    }
+
+    /// How many keys of this database each logout rule covered when they were created.
+    async fn logout_rules(&self) -> Answer<String> {
+        let counted = self.shared.keys.count(&self.permit("INFO", Role::Read)?).await?;
+        let [unrecorded, by_rule @ ..] = counted.keys_by_tag;
+        let mut text = "# Logout_rules\r\n".to_owned();
+        for (rule, keys) in RULES_BY_TAG.into_iter().zip(by_rule) {
+            let rule = match rule {
+                AfterDelete::Always => "always",
+                AfterDelete::IfSeenAbsent => "if_seen_absent",
+                AfterDelete::Never => "never",
+            };
+            let _ = write!(text, "keys_{rule}:{keys}\r\n");
+        }
+        let _ = write!(text, "keys_from_before_format_6:{unrecorded}\r\n");
+        Ok(text)
+    }
+}

@@ -1,0 +1,126 @@
+//! PURE. Commands on keys of any type.
+
+use super::arguments::{TimeForm, integer, name_of, text};
+use super::{Args, Outcome};
+use crate::error::{Answer, error};
+use crate::keyspace::{Content, Transaction};
+use crate::protocol::Reply;
+
+pub(super) fn del<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(args[1..].iter().filter(|name| keys.key(name).delete()).count().into())
+}
+
+pub(super) fn exists<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(args[1..].iter().filter(|name| keys.key(name).exists()).count().into())
+}
+
+pub(super) fn type_name<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(Reply::word(keys.key(args[1]).content().map_or("none", Content::type_name)).into())
+}
+
+fn set_expiry<'t>(keys: &mut Transaction<'_>, args: Args<'_>, form: TimeForm, command: &str) -> Outcome<'t> {
+    const FLAGS: [&str; 4] = ["NX", "XX", "GT", "LT"];
+    let mut flags = [false; 4];
+    for option in &args[3..] {
+        let Some(index) = FLAGS.iter().position(|flag| *flag == name_of(option)) else {
+            return error(format!("ERR Unsupported option {}", text(option)));
+        };
+        flags[index] = true;
+    }
+    let [nx, xx, gt, lt] = flags;
+    if nx && (xx || gt || lt) {
+        return error("ERR NX and XX, GT or LT options at the same time are not compatible");
+    }
+    if gt && lt {
+        return error("ERR GT and LT options at the same time are not compatible");
+    }
+    let now_ms = keys.now_ms();
+    let at_ms = u64::try_from(form.at_ms(integer(args[2])?, now_ms, command)?).unwrap_or(0);
+    let key = keys.key(args[1]);
+    let is_excluded = match key.ends_at_ms() {
+        Some(old_ms) => nx || gt && at_ms <= old_ms || lt && at_ms >= old_ms,
+        None => xx || gt,
+    };
+    if !key.exists() || is_excluded {
+        return Ok(false.into());
+    }
+    if at_ms <= now_ms {
+        key.delete();
+    } else {
+        key.set_expiry(Some(at_ms));
+    }
+    Ok(true.into())
+}
+
+pub(super) fn expire<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    set_expiry(keys, args, TimeForm::Ex, "expire")
+}
+
+pub(super) fn pexpire<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    set_expiry(keys, args, TimeForm::Px, "pexpire")
+}
+
+pub(super) fn expireat<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    set_expiry(keys, args, TimeForm::ExAt, "expireat")
+}
+
+pub(super) fn pexpireat<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    set_expiry(keys, args, TimeForm::PxAt, "pexpireat")
+}
+
+pub(super) fn persist<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let key = keys.key(args[1]);
+    let has_ttl = key.exists() && key.ends_at_ms().is_some();
+    if has_ttl {
+        key.set_expiry(None);
+    }
+    Ok(has_ttl.into())
+}
+
+/// The end of a key after `since_ms`, rounded to a unit; -1 without a TTL, and -2 without the key.
+fn end<'t>(keys: &mut Transaction<'_>, name: &[u8], since_ms: u64, unit_ms: u64) -> Outcome<'t> {
+    let key = keys.key(name);
+    let rounded = |at_ms: u64| {
+        i64::try_from(at_ms.saturating_sub(since_ms).saturating_add(unit_ms / 2) / unit_ms)
+            .unwrap_or(i64::MAX)
+    };
+    Ok(Reply::Integer(if key.exists() { key.ends_at_ms().map_or(-1, rounded) } else { -2 }).into())
+}
+
+pub(super) fn ttl<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    end(keys, args[1], keys.now_ms(), 1_000)
+}
+
+pub(super) fn pttl<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    end(keys, args[1], keys.now_ms(), 1)
+}
+
+pub(super) fn expiretime<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    end(keys, args[1], 0, 1_000)
+}
+
+pub(super) fn pexpiretime<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    end(keys, args[1], 0, 1)
+}
+
+/// Returns whether the content was moved.
+fn move_key(keys: &mut Transaction<'_>, from: &[u8], to: &[u8], overwrites: bool) -> Answer<bool> {
+    if !keys.key(from).exists() {
+        return error("ERR no such key");
+    }
+    if from == to || !overwrites && keys.key(to).exists() {
+        return Ok(false);
+    }
+    if let Some((content, expires_at_ms)) = keys.key(from).move_out() {
+        keys.key(to).move_in(content, expires_at_ms);
+    }
+    Ok(true)
+}
+
+pub(super) fn rename<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    move_key(keys, args[1], args[2], true).map(|_| Reply::OK.into())
+}
+
+pub(super) fn renamenx<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(move_key(keys, args[1], args[2], false)?.into())
+}

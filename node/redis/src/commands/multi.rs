@@ -1,0 +1,266 @@
+//! `MULTI`, `EXEC` and `WATCH`.
+//!
+//! The commands on keys and the scripts of a block run as one transaction. Commands that touch no key, such as `PUBLISH`,
+//! run after its commit. `SELECT` and the commands about a whole database split the block into several transactions.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use sojourn_service::access::Role;
+use sojourn_service::service::keys::KeyAccess;
+
+use super::scripts::declared_keys;
+use super::{Args, Command, Evaluation, Kind, borrowed};
+use crate::client::{Client, Watched};
+use crate::connection::Connection;
+use crate::error::{Answer, error};
+use crate::keyspace::{Transaction, check_reply_bytes};
+use crate::protocol::Reply;
+use crate::script::Slot;
+
+const COMMANDS_MAX: usize = 10_000;
+const BYTES_MAX: usize = 16 << 20;
+const WATCHED_KEYS_MAX: usize = 10_000;
+/// How often the scripts of a transaction may list keys.
+const LISTINGS_MAX: usize = 256;
+/// A block with more commands may take long, so it runs like a script.
+const INLINE_COMMANDS_MAX: usize = 64;
+
+type Queued = (Command, Vec<Bytes>);
+
+/// The transaction state of a connection.
+#[derive(Default)]
+pub(crate) struct Multi {
+    queue: Option<Queue>,
+    /// By database.
+    watched: BTreeMap<u32, Watched>,
+    watched_bytes: usize,
+}
+
+#[derive(Default)]
+struct Queue {
+    commands: Vec<Queued>,
+    bytes: usize,
+    is_rejected: bool,
+}
+
+impl Multi {
+    pub(crate) fn is_open(&self) -> bool {
+        self.queue.is_some()
+    }
+
+    pub(crate) fn unwatch(&mut self) {
+        self.watched.clear();
+        self.watched_bytes = 0;
+    }
+
+    /// The memory that it holds.
+    pub(crate) fn bytes(&self) -> usize {
+        self.queue.as_ref().map_or(0, |queue| queue.bytes) + self.watched_bytes
+    }
+
+    /// Notes that a command was rejected before it could be queued, and returns its reply.
+    pub(crate) fn reject(&mut self, args: Args<'_>, error: Reply) -> Reply {
+        let is_exec = args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"exec"));
+        match (&error, &mut self.queue) {
+            (Reply::Error(message), queue) if is_exec => {
+                if queue.is_some() {
+                    *self = Self::default();
+                }
+                Reply::Error(format!(
+                    "EXECABORT Transaction discarded because of: {}",
+                    message.trim_start_matches("ERR ")
+                ))
+            }
+            (_, Some(queue)) => {
+                *queue = Queue { is_rejected: true, ..Queue::default() };
+                error
+            }
+            _ => error,
+        }
+    }
+
+    pub(crate) fn queue(&mut self, client: &Client, command: Command, parts: Vec<Bytes>) -> Reply {
+        let Some(queue) = &mut self.queue else { return Reply::Nil };
+        queue.bytes += parts.iter().map(|part| part.len() + size_of::<Bytes>()).sum::<usize>();
+        let admitted = match &command.spec().kind {
+            _ if queue.commands.len() >= COMMANDS_MAX || queue.bytes > BYTES_MAX => error(format!(
+                "ERR a transaction may have at most {COMMANDS_MAX} commands and {BYTES_MAX} bytes"
+            )),
+            Kind::Subscription => error("ERR Command not allowed inside a transaction"),
+            // Each command counts against the rate limit. `EXEC` checks the grants again, in the database of that moment.
+            Kind::Keys(on_keys) => client.permit(command.audit_name(), on_keys.role()).map(drop),
+            _ => Ok(()),
+        };
+        match admitted {
+            Ok(()) if queue.is_rejected => {}
+            Ok(()) => queue.commands.push((command, parts)),
+            Err(error) => return self.reject(&[], error),
+        }
+        Reply::word("QUEUED")
+    }
+}
+
+impl Connection {
+    pub(crate) async fn of_multi(&mut self, name: &str, parts: &[Bytes]) -> Answer {
+        match (name, self.multi.is_open()) {
+            ("multi", true) => error("ERR MULTI calls can not be nested"),
+            ("multi", false) => {
+                self.multi.queue = Some(Queue::default());
+                Ok(Reply::OK)
+            }
+            ("watch", true) => error("ERR WATCH inside MULTI is not allowed"),
+            ("watch", false) => self.watch(parts).await,
+            (_, false) => error(format!("ERR {} without MULTI", name.to_uppercase())),
+            ("discard", true) => {
+                self.multi = Multi::default();
+                Ok(Reply::OK)
+            }
+            (_, true) => match std::mem::take(&mut self.multi) {
+                Multi { queue: Some(queue), watched, .. } if !queue.is_rejected => {
+                    self.exec(&queue.commands, watched).await
+                }
+                _ => error("EXECABORT Transaction discarded because of previous errors."),
+            },
+        }
+    }
+
+    async fn watch(&mut self, names: &[Bytes]) -> Answer {
+        let watched = self.multi.watched.values().flat_map(Watched::keys).chain(names);
+        let (count, bytes) = watched.fold((0, 0), |(count, bytes), name| (count + 1, bytes + name.len()));
+        if count > WATCHED_KEYS_MAX || bytes > BYTES_MAX {
+            return error(format!(
+                "ERR a connection may watch at most {WATCHED_KEYS_MAX} keys, whose names may total at most \
+                 {BYTES_MAX} bytes"
+            ));
+        }
+        let permit = self.client.permit("WATCH", Role::Read)?;
+        let versions = self.client.versions(&permit, names.iter().cloned().collect()).await?;
+        self.multi.watched_bytes = bytes;
+        let watched = self.multi.watched.entry(self.client.database).or_default();
+        for (name, version) in versions {
+            watched.entry(name).or_insert(version);
+        }
+        Ok(Reply::OK)
+    }
+
+    async fn exec(&mut self, mut commands: &[Queued], mut watched: BTreeMap<u32, Watched>) -> Answer {
+        let mut watched_here = watched.remove(&self.client.database).unwrap_or_default();
+        for (database, seen) in watched {
+            let client = self.client.in_database(database);
+            if client.versions(&client.permit("EXEC", Role::Read)?, seen.keys().cloned().collect()).await?
+                != seen
+            {
+                return Ok(Reply::NilArray);
+            }
+        }
+        let mut replies = Vec::with_capacity(commands.len());
+        // Once the replies exceed their limit, the remaining commands fail without running.
+        let mut reply_bytes = self.client.account.charge(0);
+        while !commands.is_empty() || !watched_here.is_empty() {
+            let splits =
+                |(command, _): &Queued| matches!(command.kind, Kind::Database) || command.name == "select";
+            let atomic = commands.iter().position(splits).unwrap_or(commands.len());
+            let outcome = match check_reply_bytes(reply_bytes.bytes()) {
+                Ok(()) => {
+                    self.run_atomically("EXEC", &commands[..atomic], &std::mem::take(&mut watched_here)).await
+                }
+                Err(exceeded) => Err(exceeded),
+            };
+            let mut results = match outcome {
+                Ok(Some(results)) => results.into_iter(),
+                Ok(None) => return Ok(Reply::NilArray),
+                Err(error) if replies.is_empty() => return Err(error),
+                // Earlier parts are committed, so the client needs their replies.
+                Err(error) => vec![error; atomic].into_iter(),
+            };
+            let (part, rest) = commands.split_at(commands.len().min(atomic + 1));
+            for (command, parts) in part {
+                let reply = match command.kind {
+                    Kind::Keys(_) | Kind::Eval => results.next().unwrap_or(Reply::Nil),
+                    _ => match check_reply_bytes(reply_bytes.bytes()) {
+                        Ok(()) => self.run(*command, parts).await.unwrap_or_else(|error| error),
+                        Err(exceeded) => exceeded,
+                    },
+                };
+                reply_bytes.set(reply_bytes.bytes() + reply.bytes());
+                // Commands that never wait would otherwise keep other clients from this thread.
+                tokio::task::consume_budget().await;
+                self.client.count(*command, &reply);
+                replies.push(reply);
+            }
+            commands = rest;
+        }
+        Ok(Reply::Array(replies))
+    }
+
+    /// Runs one command as a transaction of its own.
+    pub(crate) async fn run_alone(&mut self, command: Command, parts: &[Bytes]) -> Answer {
+        let replies =
+            self.run_atomically(command.audit_name(), &[(command, parts.to_vec())], &Watched::new()).await?;
+        Ok(replies.and_then(|mut replies| replies.pop()).unwrap_or(Reply::Nil))
+    }
+
+    /// The replies of the commands on keys and of the scripts. `None`: a watched key has changed.
+    async fn run_atomically(
+        &mut self,
+        audit_name: &'static str,
+        commands: &[Queued],
+        watched: &Watched,
+    ) -> Answer<Option<Vec<Reply>>> {
+        let commands =
+            commands.iter().filter(|(command, _)| matches!(command.kind, Kind::Keys(_) | Kind::Eval));
+        let commands: Vec<_> = commands.map(|(command, parts)| (*command, borrowed(parts))).collect();
+        if commands.is_empty() && watched.is_empty() {
+            return Ok(Some(Vec::new()));
+        }
+        let mut names = Vec::new();
+        let mut access = KeyAccess { writes: false, looks_up: false, locks_first: true };
+        for (command, args) in &commands {
+            match &command.kind {
+                Kind::Keys(on_keys) => names.extend(on_keys.keys(args).map(Bytes::copy_from_slice)),
+                _ => names.extend(
+                    declared_keys(args).unwrap_or_default().0.iter().map(|name| Bytes::copy_from_slice(name)),
+                ),
+            }
+            access.writes |= !matches!(&command.kind, Kind::Keys(on_keys) if !on_keys.access.writes);
+        }
+        self.finish_reads_of(&names).await;
+        let client = &self.client;
+        let permit = client.permit(audit_name, Role::Read)?;
+        let may_take_long = commands.len() > INLINE_COMMANDS_MAX
+            || commands.iter().any(|(command, _)| matches!(command.kind, Kind::Eval));
+        let slots = &client.shared.script_slots;
+        let mut slot: Option<Slot> = None;
+        let mut evaluation = Evaluation::new(client, &permit);
+        let mut listings = 0;
+        while listings <= LISTINGS_MAX {
+            let mut lacks_slot = false;
+            let run = |keys: &mut Transaction<'_>| {
+                if !may_take_long {
+                    return evaluation.run_all(keys, &commands);
+                }
+                // The slot is kept for a run that will be repeated, and released before the commit.
+                slot = slot.take().or_else(|| slots.try_acquire(client.user()));
+                lacks_slot = slot.is_none();
+                let mut replies = Err(Reply::Nil);
+                if !lacks_slot {
+                    client.shared.env.spawn.compute(&mut || replies = evaluation.run_all(keys, &commands));
+                }
+                slot.take_if(|_| keys.is_complete());
+                replies
+            };
+            let outcome = client.transact(&permit, names.clone(), (access, None), watched, run).await;
+            if lacks_slot {
+                // Nothing has run, and the keys are unlocked again.
+                slot = Some(slots.acquire(client.user()).await?);
+            } else if evaluation.fetch_listing().await? {
+                listings += 1;
+            } else {
+                evaluation.finish(matches!(outcome, Ok(Some(_))));
+                return outcome;
+            }
+        }
+        error(format!("ERR a script may call KEYS, SCAN and DBSIZE at most {LISTINGS_MAX} times"))
+    }
+}

@@ -1,0 +1,175 @@
+//! Commands about the connection and the server, most of them sent by clients when they connect.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sojourn_config::RedisConfig;
+
+use super::arguments::{integer, name_of, text, wrong_count};
+use super::introspection;
+use crate::channels::{STEPS_MAX, matches};
+use crate::client::DATABASES;
+use crate::connection::Connection;
+use crate::error::{Answer, SYNTAX, error};
+use crate::protocol::{Reply, Version};
+
+/// The version of Redis whose commands these are: clients choose by it.
+pub(super) const REDIS_VERSION: &str = "7.0.0";
+
+const NAME_BYTES_MAX: usize = 4 << 10;
+
+/// The setting for events of keys.
+const EVENTS: &str = "NOTIFY-KEYSPACE-EVENTS";
+
+impl Connection {
+    /// `parts` are the arguments, whose number the table has checked.
+    pub(crate) async fn of_connection(&mut self, name: &str, parts: &[Bytes]) -> Answer {
+        // Health checks use these two.
+        if matches!(name, "ping" | "role") {
+            self.client.shared.check_ready()?;
+        }
+        match (name, parts) {
+            ("quit", _) => {
+                self.is_over = true;
+                Ok(Reply::OK)
+            }
+            ("reset", _) => {
+                self.reset();
+                Ok(Reply::word("RESET"))
+            }
+            ("unwatch", _) => {
+                self.multi.unwatch();
+                Ok(Reply::OK)
+            }
+            ("auth", [password]) => self.log_in(b"default", password).await,
+            ("auth", [user, password]) => self.log_in(user, password).await,
+            ("hello", _) => self.hello(parts).await,
+            ("select", [database]) => self.select(database),
+            ("role", _) => {
+                Ok(Reply::Array(vec![Reply::bulk("master"), Reply::Integer(0), Reply::Array(Vec::new())]))
+            }
+            ("client", [action, rest @ ..]) => self.client(&name_of(action), rest),
+            ("sentinel", [action, rest @ ..]) => self.sentinel(action, rest),
+            ("command", _) => introspection::command(parts),
+            ("config", [action, names @ ..]) if name_of(action) == "GET" => {
+                Ok(settings(&self.client.shared.config, names))
+            }
+            // Subscribers get the events whatever is set.
+            ("config", [action, name, _]) if name_of(action) == "SET" && name_of(name) == EVENTS => {
+                Ok(Reply::OK)
+            }
+            ("config", [action, ..]) => error(unknown("CONFIG", action)),
+            _ => stateless(name, parts, self.client.shared.env.clock.wall_ms())
+                .unwrap_or_else(|| error(SYNTAX)),
+        }
+    }
+
+    /// `HELLO [version [AUTH user password] [SETNAME name]]`
+    async fn hello(&mut self, parts: &[Bytes]) -> Answer {
+        let version = match parts.first().map(|version| &**version) {
+            None => self.version,
+            Some(b"2") => Version::Two,
+            Some(b"3") => Version::Three,
+            Some(_) => return error("NOPROTO unsupported protocol version"),
+        };
+        let mut rest = parts.get(1..).unwrap_or_default();
+        while let [option, after @ ..] = rest {
+            rest = match (name_of(option).as_ref(), after) {
+                ("AUTH", [user, password, after @ ..]) => {
+                    self.log_in(user, password).await?;
+                    after
+                }
+                ("SETNAME", [name, after @ ..]) => {
+                    self.set_name(name)?;
+                    after
+                }
+                _ => return error(SYNTAX),
+            };
+        }
+        if !self.is_admitted() {
+            return error(
+                "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP protocol version at the same time",
+            );
+        }
+        self.version = version;
+        let number = if version == Version::Three { 3 } else { 2 };
+        let facts = [
+            ("server", Reply::bulk("redis")),
+            ("version", Reply::bulk(REDIS_VERSION)),
+            ("proto", Reply::Integer(number)),
+            ("id", Reply::Integer(self.id)),
+            ("mode", Reply::bulk("standalone")),
+            ("role", Reply::bulk("master")),
+            ("modules", Reply::Array(Vec::new())),
+        ];
+        Ok(Reply::Map(facts.into_iter().map(|(name, fact)| (Reply::bulk(name), fact)).collect()))
+    }
+
+    fn select(&mut self, database: &[u8]) -> Answer {
+        match u32::try_from(integer(database)?) {
+            Ok(database) if database < DATABASES => {
+                self.client = Arc::new(self.client.in_database(database));
+                Ok(Reply::OK)
+            }
+            _ => error("ERR DB index is out of range"),
+        }
+    }
+
+    fn client(&mut self, action: &str, parts: &[Bytes]) -> Answer {
+        match (action, parts) {
+            ("SETNAME", [name]) => self.set_name(name),
+            ("GETNAME", []) if self.name.is_empty() => Ok(Reply::Nil),
+            ("GETNAME", []) => Ok(Reply::Bulk(self.name.clone())),
+            ("ID", []) => Ok(Reply::Integer(self.id)),
+            ("SETINFO", [_, _]) => Ok(Reply::OK),
+            // Of all others clients take an error for "not here".
+            _ => error(unknown("CLIENT", action.as_bytes())),
+        }
+    }
+
+    fn set_name(&mut self, name: &Bytes) -> Answer {
+        if !name.iter().all(u8::is_ascii_graphic) {
+            return error("ERR Client names cannot contain spaces, newlines or special characters.");
+        }
+        if name.len() > NAME_BYTES_MAX {
+            return error(format!("ERR a client name may have at most {NAME_BYTES_MAX} bytes"));
+        }
+        self.name = name.clone();
+        Ok(Reply::OK)
+    }
+}
+
+/// The settings that clients and monitoring tools ask for. Spring checks that key events are enabled.
+fn settings(config: &RedisConfig, patterns: &[Bytes]) -> Reply {
+    let settings = [
+        ("databases", DATABASES.to_string()),
+        ("maxclients", config.connections_max.to_string()),
+        ("maxmemory", "0".to_owned()),
+        ("maxmemory-policy", "noeviction".to_owned()),
+        ("notify-keyspace-events", "gxKE".to_owned()),
+    ];
+    let patterns: Vec<_> = patterns.iter().map(|pattern| pattern.to_ascii_lowercase()).collect();
+    let mut steps_left = STEPS_MAX;
+    let matching = settings.into_iter().filter(|(name, _)| {
+        patterns.iter().any(|pattern| matches(pattern, name.as_bytes(), &mut steps_left) == Some(true))
+    });
+    Reply::Map(matching.map(|(name, value)| (Reply::bulk(name), Reply::bulk(value))).collect())
+}
+
+fn unknown(command: &str, action: &[u8]) -> String {
+    format!("ERR unknown subcommand '{}' for {command}", text(action))
+}
+
+/// The commands that need no connection, so that scripts may call them too.
+pub(super) fn stateless(name: &str, parts: &[Bytes], now_ms: u64) -> Option<Answer> {
+    Some(match (name, parts) {
+        ("ping", []) => Ok(Reply::word("PONG")),
+        ("ping" | "echo", [message]) => Ok(Reply::Bulk(message.clone())),
+        ("ping", _) => wrong_count(name),
+        ("time", _) => {
+            let time = [now_ms / 1_000, now_ms % 1_000 * 1_000];
+            Ok(Reply::Array(time.map(|part| Reply::bulk(part.to_string())).into()))
+        }
+        _ => return None,
+    })
+}

@@ -1,0 +1,34 @@
+//! PURE. Commands on sets.
+
+use super::{Args, Outcome};
+use crate::keyspace::{Members, Transaction};
+use crate::protocol::Reply;
+
+pub(super) fn sadd<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(keys.key(args[1]).add_members(&args[2..])?.into())
+}
+
+pub(super) fn srem<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let key = keys.key(args[1]);
+    key.members()?;
+    Ok(key.remove(&args[2..]).into())
+}
+
+pub(super) fn smembers<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(Reply::Set(keys.key(args[1]).members()?.into_iter().flatten().cloned().map(Reply::Bulk).collect())
+        .into())
+}
+
+pub(super) fn sismember<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(keys.key(args[1]).members()?.is_some_and(|members| members.contains(args[2])).into())
+}
+
+pub(super) fn smismember<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    let members = keys.key(args[1]).members()?;
+    let is_member = |member: &&[u8]| Reply::Integer(members.is_some_and(|all| all.contains(*member)).into());
+    Ok(Reply::Array(args[2..].iter().map(is_member).collect()).into())
+}
+
+pub(super) fn scard<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
+    Ok(keys.key(args[1]).members()?.map_or(0, Members::len).into())
+}

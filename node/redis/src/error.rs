@@ -1,0 +1,39 @@
+//! What a failed call is to a Redis client.
+
+use sojourn_base::status::{Failure, Reason};
+
+use super::protocol::Reply;
+
+/// What a command is answered, or why it is refused.
+pub(super) type Answer<T = Reply> = Result<T, Reply>;
+
+pub(super) const LOADING: &str = "LOADING Redis is loading the dataset in memory";
+pub(super) const TOO_MANY_CLIENTS: &str = "ERR max number of clients reached";
+pub(super) const SYNTAX: &str = "ERR syntax error";
+pub(super) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
+pub(super) const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
+
+/// An error with this text.
+pub(super) fn error<T>(message: impl Into<String>) -> Answer<T> {
+    Err(Reply::Error(message.into()))
+}
+
+/// Clients tell errors apart by their first word.
+impl From<Failure> for Reply {
+    fn from(failure: Failure) -> Self {
+        let code = match failure.reason() {
+            Reason::NotReady => "LOADING",
+            Reason::NotGranted => "NOPERM",
+            Reason::NamespaceFull => "OOM",
+            Reason::NotYet
+            | Reason::NoReplica
+            | Reason::Overloaded
+            | Reason::TimedOut
+            | Reason::TooManyCalls
+            | Reason::SessionIncomplete => "TRYAGAIN",
+            _ => "ERR",
+        };
+        let error = failure.into_error();
+        Self::Error(format!("{code} {} ({})", error.message, error.reason))
+    }
+}

@@ -1,0 +1,171 @@
+//! PURE. What a key holds, and how its record stores that.
+//!
+//! | Redis | record |
+//! |---|---|
+//! | a string | the attribute `redis.value` |
+//! | a JSON object with `json = true` | an attribute for each member, and `redis.members` with their order |
+//! | a hash | an attribute for each field |
+//! | a set | the set `redis.set` |
+//! | the name of a listed key | the attribute `redis.key` |
+//!
+//! Regions may concurrently write different types. The first row that is present wins, and the next write removes the rest.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use sojourn_model::session::view::Entry;
+use sojourn_model::session::{DecodeError, Name, SessionView, Value, ValueKind};
+use sojourn_service::service::keys::{KEY, MEMBERS, SET, VALUE};
+
+use super::json::{in_order, join, split};
+
+/// No member of an object and no field of a hash becomes an attribute of such a name.
+const RESERVED: [&str; 3] = [VALUE, MEMBERS, KEY];
+/// Precedes, in base64url, the name of a field that cannot be the name of an attribute.
+const ESCAPED: &str = "redis.field:";
+/// An object with more members is stored whole.
+const JSON_MEMBERS_MAX: usize = 200;
+
+pub(crate) type Fields<'r> = BTreeMap<Cow<'r, [u8]>, Cow<'r, [u8]>>;
+pub(crate) type Members = BTreeSet<Bytes>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Content<'r> {
+    String(Cow<'r, [u8]>),
+    /// Not empty.
+    Hash(Fields<'r>),
+    /// Not empty.
+    Set(Members),
+}
+
+/// What the record has besides its content.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Layout {
+    pub(super) has_name: bool,
+    /// It is anything but one plain string, hash or set, so a write must compare itself with the record.
+    pub(super) is_mixed: bool,
+}
+
+impl<'r> Content<'r> {
+    /// `None` if the last field or member was removed.
+    #[inline]
+    pub(super) fn read(view: &mut SessionView<'r>) -> Result<(Option<Self>, Layout), DecodeError> {
+        let mut layout = Layout::default();
+        let mut whole = None;
+        let mut order = None;
+        let mut attributes = Vec::new();
+        let mut members = Vec::new();
+        view.entries(&[""; 0], |entry| match entry {
+            Entry::Attribute(VALUE, value) => whole = Some(value.bytes),
+            Entry::Attribute(KEY, _) => layout.has_name = true,
+            Entry::Attribute(MEMBERS, value) => order = Some(value.bytes),
+            Entry::Attribute(name, value) => attributes.push((name, value.kind, value.bytes)),
+            Entry::Set(SET, present) => members = present,
+            Entry::Set(..) | Entry::Counter(..) => {}
+        })?;
+        let types = [whole.is_some(), !members.is_empty(), !attributes.is_empty()];
+        layout.is_mixed = order.is_some() || types.into_iter().filter(|is_there| *is_there).count() > 1;
+        let content = match (whole, order) {
+            (Some(whole), _) => Some(Self::String(whole.into())),
+            (None, Some(order)) => {
+                // First the members in the order that was written last, then those that were added concurrently.
+                let json = attributes.into_iter().filter(|(_, kind, _)| *kind == ValueKind::Json);
+                let mut others = json.map(|(name, _, value)| (name, value)).collect();
+                let ordered = in_order(str::from_utf8(order).unwrap_or_default(), &mut others);
+                Some(Self::String(join(ordered.iter().chain(&others).copied()).into()))
+            }
+            _ if !members.is_empty() => Some(Self::Set(members.into_iter().collect())),
+            _ if !attributes.is_empty() => Some(Self::Hash(
+                attributes.into_iter().map(|(name, _, value)| (field_of(name), value.into())).collect(),
+            )),
+            _ => None,
+        };
+        Ok((content, layout))
+    }
+
+    /// As `TYPE` reports it.
+    pub(crate) fn type_name(&self) -> &'static str {
+        match self {
+            Self::String(_) => "string",
+            Self::Hash(_) => "hash",
+            Self::Set(_) => "set",
+        }
+    }
+
+    /// What counts against the size limit of a key.
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            Self::String(value) => value.len(),
+            Self::Hash(fields) => fields.iter().map(|(field, value)| field_bytes(field) + value.len()).sum(),
+            Self::Set(members) => members.iter().map(Bytes::len).sum(),
+        }
+    }
+
+    /// The most that a fresh record needs beyond [`Self::bytes`] for its fields or members.
+    pub(super) fn overhead_bytes(&self) -> usize {
+        match self {
+            Self::String(_) => 0,
+            Self::Hash(fields) => 16 * fields.len(),
+            Self::Set(members) => 9 * members.len(),
+        }
+    }
+
+    /// All attributes that store it.
+    pub(super) fn into_attributes(self, merges_json: bool) -> Vec<(Name, Value)> {
+        match self {
+            Self::String(value) => {
+                merges_json.then(|| json_attributes(&value)).flatten().unwrap_or_else(|| {
+                    vec![(VALUE.into(), Value { kind: ValueKind::Data, bytes: value.into_owned().into() })]
+                })
+            }
+            Self::Hash(fields) => fields.iter().map(|(field, value)| attribute(field, value)).collect(),
+            Self::Set(_) => Vec::new(),
+        }
+    }
+}
+
+/// `None` if the value is no object, or its members cannot be attributes.
+fn json_attributes(value: &[u8]) -> Option<Vec<(Name, Value)>> {
+    let members = split(value)?;
+    let is_name = |name: &str| !name.is_empty() && !RESERVED.contains(&name);
+    let by_name = members
+        .by_name()
+        .filter(|all| all.len() <= JSON_MEMBERS_MAX && all.keys().all(|name| is_name(name)))?;
+    let json = |text: String| Value { kind: ValueKind::Json, bytes: text.into() };
+    let order = serde_json::Value::from_iter(members.0.iter().map(|(name, _)| &**name)).to_string();
+    // The names are stored twice, and the record must stay within its limit.
+    if order.len() > 64 << 10 {
+        return None;
+    }
+    let attributes = by_name.into_iter().map(|(name, value)| (name.into(), json(value.to_owned())));
+    Some(attributes.chain([(MEMBERS.into(), json(order))]).collect())
+}
+
+/// A field as an attribute. Its value is text where possible, so that gRPC clients read it as such.
+pub(super) fn attribute(field: &[u8], value: &[u8]) -> (Name, Value) {
+    let kind = if str::from_utf8(value).is_ok() { ValueKind::Text } else { ValueKind::Data };
+    (name_of(field), Value { kind, bytes: Bytes::copy_from_slice(value) })
+}
+
+fn plain_name(field: &[u8]) -> Option<&str> {
+    str::from_utf8(field)
+        .ok()
+        .filter(|name| !name.is_empty() && !RESERVED.contains(name) && !name.starts_with(ESCAPED))
+}
+
+pub(super) fn name_of(field: &[u8]) -> Name {
+    plain_name(field).map_or_else(|| format!("{ESCAPED}{}", URL_SAFE_NO_PAD.encode(field)).into(), Name::from)
+}
+
+/// The length of a field's name as it is stored.
+pub(super) fn field_bytes(field: &[u8]) -> usize {
+    plain_name(field).map_or(ESCAPED.len() + (4 * field.len()).div_ceil(3), str::len)
+}
+
+fn field_of(name: &str) -> Cow<'_, [u8]> {
+    let escaped = name.strip_prefix(ESCAPED).and_then(|encoded| URL_SAFE_NO_PAD.decode(encoded).ok());
+    escaped.map_or(name.as_bytes().into(), Cow::Owned)
+}

@@ -1,0 +1,287 @@
+//! PURE. One key during a transaction: its content, its TTL, and what the commands have done to it.
+//!
+//! Each method that changes the key checks the limits first, so a command that fails changes nothing.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use sojourn_base::status::Failure;
+use sojourn_model::session::Generation;
+use sojourn_service::service::keys::{Context, KeyStatus, Opened};
+
+use super::content::{Content, Fields, Layout, Members, field_bytes};
+use crate::error::{Answer, WRONG_TYPE, error};
+
+pub(crate) struct Key<'r> {
+    pub(super) name: &'r [u8],
+    pub(super) context: &'r Context<'r>,
+    pub(super) stored: Stored<'r>,
+    pub(super) content: Option<Content<'r>>,
+    /// In milliseconds since the Unix epoch.
+    pub(super) expires_at_ms: Option<u64>,
+    pub(super) edits: Edits,
+}
+
+/// The key as the transaction found it.
+pub(super) struct Stored<'r> {
+    pub(super) status: KeyStatus,
+    pub(super) generation: Generation,
+    pub(super) is_reusable: bool,
+    /// The record, if it is live. It may have no content.
+    pub(super) live_record: Option<&'r Bytes>,
+    pub(super) exists: bool,
+    pub(super) has_ttl: bool,
+    pub(super) layout: Layout,
+    pub(super) principal: &'r str,
+    /// When the generation ends whatever its TTL is; for an absent key, when a new one must end.
+    pub(super) absolute_deadline_ms: Option<u64>,
+}
+
+#[derive(Default)]
+pub(super) struct Edits {
+    /// A read command has seen the stored state.
+    pub(super) was_read: bool,
+    pub(super) is_written: bool,
+    /// The content has another type, or does not derive from the stored one.
+    pub(super) is_replaced: bool,
+    /// The fields or members that were written or removed.
+    pub(super) touched: BTreeSet<Bytes>,
+    pub(super) is_ttl_set: bool,
+    /// The TTL was set to a time in the past, which is no delete.
+    pub(super) has_expired: bool,
+    pub(super) is_deleted: bool,
+    /// A delete has found content.
+    pub(super) has_deleted_content: bool,
+    /// Subscribers get a `del` event.
+    pub(super) emits_del: bool,
+}
+
+impl<'r> Key<'r> {
+    #[inline(always)]
+    pub(super) fn absent(name: &'r [u8], context: &'r Context<'r>) -> Self {
+        let stored = Stored {
+            status: KeyStatus::Unknown,
+            generation: Generation::NONE,
+            is_reusable: true,
+            live_record: None,
+            exists: false,
+            has_ttl: false,
+            layout: Layout::default(),
+            principal: "",
+            absolute_deadline_ms: None,
+        };
+        Self { name, context, stored, content: None, expires_at_ms: None, edits: Edits::default() }
+    }
+
+    /// Fills a key that [`Self::absent`] has created with what is stored.
+    #[inline]
+    pub(crate) fn load<'o: 'r>(&mut self, opened: &mut Opened<'o>) -> Answer<()> {
+        self.stored.status = opened.status;
+        self.stored.generation = opened.generation;
+        self.stored.is_reusable = opened.is_reusable;
+        self.stored.absolute_deadline_ms = opened.must_end_ms;
+        if let Some(live) = &mut opened.live {
+            (self.content, self.stored.layout) = Content::read(&mut live.view).map_err(Failure::from)?;
+            self.stored.live_record = Some(live.view.record());
+            self.stored.exists = self.content.is_some();
+            self.stored.principal = live.principal;
+            self.stored.absolute_deadline_ms = live.absolute_deadline_ms();
+            self.expires_at_ms = live.expires_at_ms();
+            self.stored.has_ttl = self.expires_at_ms.is_some();
+        }
+        Ok(())
+    }
+
+    /// Notes that a read command uses the key.
+    pub(crate) fn note_read(&mut self) {
+        self.edits.was_read |= !self.edits.is_written;
+    }
+
+    pub(crate) fn content(&self) -> Option<&Content<'r>> {
+        self.content.as_ref()
+    }
+
+    pub(crate) fn exists(&self) -> bool {
+        self.content.is_some()
+    }
+
+    pub(crate) fn string(&self) -> Answer<Option<&[u8]>> {
+        match &self.content {
+            None => Ok(None),
+            Some(Content::String(value)) => Ok(Some(value)),
+            Some(_) => error(WRONG_TYPE),
+        }
+    }
+
+    pub(crate) fn fields(&self) -> Answer<Option<&Fields<'r>>> {
+        match &self.content {
+            None => Ok(None),
+            Some(Content::Hash(fields)) => Ok(Some(fields)),
+            Some(_) => error(WRONG_TYPE),
+        }
+    }
+
+    pub(crate) fn members(&self) -> Answer<Option<&Members>> {
+        match &self.content {
+            None => Ok(None),
+            Some(Content::Set(members)) => Ok(Some(members)),
+            Some(_) => error(WRONG_TYPE),
+        }
+    }
+
+    /// When an existing key ends, by its TTL or by its namespace's policy.
+    pub(crate) fn ends_at_ms(&self) -> Option<u64> {
+        let is_same_generation = self.stored.live_record.is_some() && !self.edits.is_deleted;
+        let by_policy = match self.stored.status {
+            KeyStatus::Live { policy_ends_ms } if !self.edits.is_ttl_set => policy_ends_ms,
+            _ => None,
+        };
+        let absolute = self.stored.absolute_deadline_ms.filter(|_| is_same_generation);
+        [self.expires_at_ms, by_policy, absolute].into_iter().flatten().min()
+    }
+
+    /// Sets or removes the TTL. A time in the past makes the key expire.
+    pub(crate) fn set_expiry(&mut self, at_ms: Option<u64>) {
+        let Context { now_ms, limits, .. } = self.context;
+        let latest_ms = limits.ttl_ms_max.map(|ttl_ms| now_ms.saturating_add(ttl_ms));
+        self.expires_at_ms = at_ms.into_iter().chain(latest_ms).min();
+        self.edits.is_ttl_set = true;
+        if self.expires_at_ms.is_some_and(|at_ms| at_ms <= *now_ms) {
+            self.take();
+            self.edits.has_expired = true;
+        }
+    }
+
+    pub(crate) fn check_string(&self, bytes: usize) -> Answer<()> {
+        let limits = &self.context.limits;
+        at_most("a string", bytes, limits.value_bytes_max.min(limits.key_bytes_max), "bytes")
+    }
+
+    /// Stores a string instead of whatever is there. The TTL of an existing key stays.
+    pub(crate) fn set_string(&mut self, value: Vec<u8>) -> Answer<()> {
+        self.check_string(value.len())?;
+        self.edits.is_replaced |= !matches!(self.content, Some(Content::String(_)));
+        self.begin_write();
+        self.content = Some(Content::String(Cow::Owned(value)));
+        Ok(())
+    }
+
+    /// Returns how many of the fields are new.
+    pub(crate) fn set_fields(&mut self, pairs: BTreeMap<&[u8], &[u8]>) -> Answer<usize> {
+        let limits = self.context.limits;
+        let fields = self.fields()?;
+        let mut bytes = self.content.as_ref().map_or(0, Content::bytes);
+        let mut added = 0;
+        for (field, value) in &pairs {
+            at_most("a hash field value", value.len(), limits.value_bytes_max, "bytes")?;
+            let old = fields.and_then(|fields| fields.get(*field));
+            bytes =
+                bytes + value.len() + old.map_or(field_bytes(field), |_| 0) - old.map_or(0, |old| old.len());
+            added += usize::from(old.is_none());
+        }
+        at_most("a hash", bytes, limits.key_bytes_max, "bytes")?;
+        if added > 0 {
+            at_most("a hash", fields.map_or(0, Fields::len) + added, limits.fields_max, "fields")?;
+        }
+        self.begin_write();
+        self.edits.touched.extend(pairs.keys().map(|field| Bytes::copy_from_slice(field)));
+        if let Content::Hash(fields) = self.content.get_or_insert(Content::Hash(Fields::new())) {
+            fields.extend(
+                pairs.into_iter().map(|(field, value)| (field.to_vec().into(), value.to_vec().into())),
+            );
+        }
+        Ok(added)
+    }
+
+    /// Returns how many of the members are new.
+    pub(crate) fn add_members(&mut self, members: &[&[u8]]) -> Answer<usize> {
+        let limits = self.context.limits;
+        let present = self.members()?;
+        let is_new = |member: &&&[u8]| present.is_none_or(|present| !present.contains(**member));
+        let new: Members =
+            members.iter().filter(is_new).map(|member| Bytes::copy_from_slice(member)).collect();
+        let added = new.len();
+        if added == 0 {
+            return Ok(0);
+        }
+        let bytes =
+            self.content.as_ref().map_or(0, Content::bytes) + new.iter().map(Bytes::len).sum::<usize>();
+        at_most("a set", bytes, limits.key_bytes_max, "bytes")?;
+        at_most("a set", present.map_or(0, Members::len) + added, limits.members_max, "members")?;
+        self.begin_write();
+        self.edits.touched.extend(new.iter().cloned());
+        if let Content::Set(present) = self.content.get_or_insert(Content::Set(Members::new())) {
+            present.extend(new);
+        }
+        Ok(added)
+    }
+
+    /// Removes fields of a hash or members of a set, and returns how many were there. The last one takes the key with it.
+    pub(crate) fn remove(&mut self, names: &[&[u8]]) -> usize {
+        let mut removed = 0;
+        for name in names {
+            let (was_there, is_empty) = match &mut self.content {
+                Some(Content::Hash(fields)) => (fields.remove(*name).is_some(), fields.is_empty()),
+                Some(Content::Set(members)) => (members.remove(*name), members.is_empty()),
+                _ => break,
+            };
+            if was_there {
+                removed += 1;
+                self.edits.is_written = true;
+                self.edits.touched.insert(Bytes::copy_from_slice(name));
+            }
+            if is_empty {
+                self.take();
+                self.edits.emits_del = true;
+            }
+        }
+        removed
+    }
+
+    /// Deletes the key, which is a logout for a session key. Returns whether it existed.
+    pub(crate) fn delete(&mut self) -> bool {
+        let existed = self.move_out().is_some();
+        self.edits.emits_del |= existed;
+        existed
+    }
+
+    /// Deletes the key, and returns its content and its expiry for another one.
+    pub(crate) fn move_out(&mut self) -> Option<(Content<'r>, Option<u64>)> {
+        let expires_at_ms = self.expires_at_ms;
+        self.edits.is_deleted = true;
+        self.edits.has_deleted_content |= self.exists();
+        Some((self.take()?, expires_at_ms))
+    }
+
+    /// Stores the content of another key instead of whatever is there.
+    pub(crate) fn move_in(&mut self, content: Content<'r>, expires_at_ms: Option<u64>) {
+        self.begin_write();
+        self.edits.is_replaced = true;
+        self.content = Some(content);
+        self.set_expiry(expires_at_ms);
+    }
+
+    fn take(&mut self) -> Option<Content<'r>> {
+        self.edits.is_replaced = true;
+        self.content.take()
+    }
+
+    fn begin_write(&mut self) {
+        if self.content.is_none() {
+            self.set_expiry(None);
+        }
+        self.edits.is_written = true;
+        self.edits.has_expired = false;
+    }
+}
+
+fn at_most(what: &str, actual: usize, limit: usize, unit: &str) -> Answer<()> {
+    if actual > limit {
+        return error(format!(
+            "ERR {what} may have at most {limit} {unit}, but this command would result in {actual} \
+             (LIMIT_EXCEEDED)"
+        ));
+    }
+    Ok(())
+}

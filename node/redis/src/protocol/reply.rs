@@ -1,0 +1,156 @@
+//! PURE. Replies, in the form that the client has asked for.
+
+use std::borrow::Cow;
+
+use bytes::{BufMut, Bytes};
+
+/// The version of the protocol that a connection speaks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Version {
+    /// RESP2, until the client says otherwise.
+    #[default]
+    Two,
+    /// RESP3.
+    Three,
+}
+
+/// What a command is answered.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Reply {
+    /// A word, as `OK`.
+    Word(Cow<'static, str>),
+    /// What went wrong. It begins with a code in capitals, which clients look for.
+    Error(String),
+    /// A number.
+    Integer(i64),
+    /// Bytes.
+    Bulk(Bytes),
+    /// Nothing, where there could be a value.
+    Nil,
+    /// Nothing, where there could be an array: the reply to an aborted `EXEC`.
+    NilArray,
+    /// Some replies in order.
+    Array(Vec<Reply>),
+    /// Names with values: an array of both in turn to a client that speaks RESP2.
+    Map(Vec<(Reply, Reply)>),
+    /// Text for people.
+    Text(String),
+    /// Members of a set.
+    Set(Vec<Reply>),
+    /// What a client did not ask for now: a message of a channel.
+    Push(Vec<Reply>),
+}
+
+impl Reply {
+    pub(crate) const OK: Self = Self::Word(Cow::Borrowed("OK"));
+
+    /// A word that stands for itself.
+    pub(crate) const fn word(word: &'static str) -> Self {
+        Self::Word(Cow::Borrowed(word))
+    }
+
+    /// A text as bytes.
+    pub(crate) fn bulk(text: impl Into<Bytes>) -> Self {
+        Self::Bulk(text.into())
+    }
+
+    /// About how much memory its values take.
+    pub(crate) fn bytes(&self) -> usize {
+        let content = match self {
+            Self::Bulk(bytes) => bytes.len(),
+            Self::Word(text) => text.len(),
+            Self::Error(text) | Self::Text(text) => text.len(),
+            Self::Array(items) | Self::Set(items) | Self::Push(items) => items.iter().map(Self::bytes).sum(),
+            Self::Map(entries) => entries.iter().map(|(name, value)| name.bytes() + value.bytes()).sum(),
+            _ => 0,
+        };
+        size_of::<Self>() + content
+    }
+
+    /// Appends bytes as [`Self::Bulk`] does.
+    pub(crate) fn write_bulk(bytes: &[u8], out: &mut Vec<u8>) {
+        put_bulk(out, b'$', bytes);
+    }
+
+    /// Appends the reply to what is sent.
+    pub(crate) fn write(&self, version: Version, out: &mut Vec<u8>) {
+        match self {
+            Self::Word(Cow::Borrowed(word)) => put_line(out, b'+', word.as_bytes()),
+            // One line, whatever a script or a message has put there.
+            Self::Word(Cow::Owned(text)) => put_line(out, b'+', text.replace(['\r', '\n'], " ").as_bytes()),
+            Self::Error(message) => put_line(out, b'-', message.replace(['\r', '\n'], " ").as_bytes()),
+            Self::Integer(number) => put_number(out, b':', *number),
+            Self::Bulk(bytes) => Self::write_bulk(bytes, out),
+            Self::Nil | Self::NilArray if version == Version::Three => out.put_slice(b"_\r\n"),
+            Self::Nil => out.put_slice(b"$-1\r\n"),
+            Self::NilArray => out.put_slice(b"*-1\r\n"),
+            Self::Array(items) => put_items(out, b'*', items, version),
+            Self::Set(items) => {
+                put_items(out, if version == Version::Three { b'~' } else { b'*' }, items, version)
+            }
+            Self::Push(items) => {
+                put_items(out, if version == Version::Three { b'>' } else { b'*' }, items, version)
+            }
+            Self::Map(entries) => {
+                let (kind, items) =
+                    if version == Version::Three { (b'%', entries.len()) } else { (b'*', 2 * entries.len()) };
+                put_number(out, kind, items);
+                for (name, value) in entries {
+                    name.write(version, out);
+                    value.write(version, out);
+                }
+            }
+            Self::Text(text) if version == Version::Three => {
+                put_bulk(out, b'=', &[b"txt:", text.as_bytes()].concat());
+            }
+            Self::Text(text) => put_bulk(out, b'$', text.as_bytes()),
+        }
+    }
+}
+
+fn put_items(out: &mut Vec<u8>, kind: u8, items: &[Reply], version: Version) {
+    put_number(out, kind, items.len());
+    items.iter().for_each(|item| item.write(version, out));
+}
+
+fn put_number(out: &mut Vec<u8>, kind: u8, number: impl itoa::Integer) {
+    put_line(out, kind, itoa::Buffer::new().format(number).as_bytes());
+}
+
+fn put_line(out: &mut Vec<u8>, kind: u8, line: &[u8]) {
+    out.push(kind);
+    out.put_slice(line);
+    out.put_slice(b"\r\n");
+}
+
+fn put_bulk(out: &mut Vec<u8>, kind: u8, bytes: &[u8]) {
+    put_number(out, kind, bytes.len());
+    out.put_slice(bytes);
+    out.put_slice(b"\r\n");
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn written(reply: &Reply, version: Version) -> String {
+        let mut out = Vec::new();
+        reply.write(version, &mut out);
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn each_version_has_its_own_forms() {
+        let map = Reply::Map(vec![(Reply::bulk("a"), Reply::Integer(-1))]);
+        let all = Reply::Array(vec![Reply::OK, Reply::Nil, map, Reply::Text("x\ny".into()), Reply::bulk("")]);
+        let two = "*5\r\n+OK\r\n$-1\r\n*2\r\n$1\r\na\r\n:-1\r\n$3\r\nx\ny\r\n$0\r\n\r\n";
+        let three = "*5\r\n+OK\r\n_\r\n%1\r\n$1\r\na\r\n:-1\r\n=7\r\ntxt:x\ny\r\n$0\r\n\r\n";
+        assert_eq!(written(&all, Version::Two), two);
+        assert_eq!(written(&all, Version::Three), three);
+    }
+
+    #[test]
+    fn an_error_is_one_line() {
+        assert_eq!(written(&Reply::Error("ERR a\r\n+OK".into()), Version::Two), "-ERR a  +OK\r\n");
+    }
+}

@@ -1,0 +1,236 @@
+//! PURE. Recognizes the keys of session libraries.
+//!
+//! A false match silently discards an application's writes, so a rule matches a library's whole key shape or a
+//! signature in its value, never a prefix alone.
+//!
+//! Some libraries have no rule on purpose. oauth2-proxy, Authelia, gorilla's redistore, starsessions and
+//! Flask-Session up to 0.5 write the cookie's ID again after a delete, over pooled connections, so a new login
+//! cannot be told from a stale write. The keys of Gitea, Moodle and mod_auth_openidc have no distinctive prefix.
+
+use sojourn_config::AfterDelete;
+
+use super::shape::{
+    UUID_LEN, contains, is_base64url, is_id, is_lower_alphanumeric, is_lower_hex, is_uuid, split_tail,
+};
+
+/// How far into a value a signature is searched for.
+const SIGNATURE_WINDOW: usize = 1024;
+/// A signature counts only if the key ends in an ID of at least this length.
+const SIGNED_ID_LEN_MIN: usize = 24;
+
+const EXPRESS_PREFIX: &[u8] = b"sess:";
+const SPRING_PREFIX: &[u8] = b"spring:session:sessions:";
+
+/// A session library with a built-in rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Library {
+    Aiohttp,
+    AspNetTickets,
+    BetterAuth,
+    Django,
+    /// express-session and @fastify/session, which share their stores.
+    Express,
+    Flask,
+    Koa,
+    Laravel,
+    Magento,
+    MediaWiki,
+    /// The session handler of phpredis, which Nextcloud also uses.
+    Php,
+    /// The Redis stores of Rack and Rails.
+    Rack,
+    Scs,
+    Spring,
+    Symfony,
+}
+
+impl Library {
+    /// `value` is empty if it is unknown or not a string.
+    pub(super) fn detect(name: &[u8], value: &[u8]) -> Option<Self> {
+        by_prefix(name).or_else(|| by_suffix(name)).or_else(|| by_signature(name, value))
+    }
+
+    pub(super) fn logout_rule(self) -> AfterDelete {
+        match self {
+            // These generate a new ID when the cookie's session is missing, so only a stale request writes a
+            // deleted key.
+            Self::Aiohttp
+            | Self::AspNetTickets
+            | Self::BetterAuth
+            | Self::Django
+            | Self::Express
+            | Self::Flask
+            | Self::Koa
+            | Self::Rack
+            | Self::Scs
+            | Self::Spring => AfterDelete::Never,
+            // These can keep the cookie's ID, but a PHP request has its connection to itself.
+            Self::Laravel | Self::Magento | Self::MediaWiki | Self::Php | Self::Symfony => {
+                AfterDelete::IfSeenAbsent
+            }
+        }
+    }
+}
+
+/// Libraries whose keys are a fixed prefix and an ID.
+fn by_prefix(name: &[u8]) -> Option<Library> {
+    let is = |prefix: &[u8], fits: fn(&[u8]) -> bool| name.strip_prefix(prefix).is_some_and(fits);
+    if is(EXPRESS_PREFIX, |id| is_id(id, 32, is_base64url)) {
+        Some(Library::Express)
+    } else if is(b"session:", |id| is_id(id, 43, is_base64url) || is_id(id, 32, is_base64url)) {
+        Some(Library::Flask)
+    } else if is(b"PHPREDIS_SESSION:", is_php_id) {
+        Some(Library::Php)
+    } else if is(b"koa:sess:", |id| is_id(id, 32, is_base64url)) {
+        Some(Library::Koa)
+    } else if is(b"scs:session:", |id| is_id(id, 43, is_base64url)) {
+        Some(Library::Scs)
+    } else if is(b"AIOHTTP_SESSION_", |id| is_id(id, 32, is_lower_hex)) {
+        Some(Library::Aiohttp)
+    } else if is(b"sf_s", is_default_php_id) {
+        Some(Library::Symfony)
+    } else if is(b"sess_", is_default_php_id) {
+        Some(Library::Magento)
+    } else {
+        None
+    }
+}
+
+/// Any ID that PHP can be configured to generate. The alphabet has no `_`, which excludes the `_LOCK` keys.
+fn is_php_id(id: &[u8]) -> bool {
+    let in_alphabet = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b',' | b'-');
+    (22..=256).contains(&id.len()) && id.iter().all(in_alphabet)
+}
+
+/// The IDs of PHP's defaults and of its sample `php.ini`, for prefixes too short to be distinctive.
+fn is_default_php_id(id: &[u8]) -> bool {
+    matches!(id.len(), 26 | 32) && id.iter().all(is_lower_alphanumeric)
+}
+
+/// Libraries whose keys start with a name that the application chooses and end in a marker and an ID.
+fn by_suffix(name: &[u8]) -> Option<Library> {
+    let is = |marker: &[u8], len: usize, fits: fn(&[u8]) -> bool| {
+        split_tail(name, len).is_some_and(|(head, id)| head.ends_with(marker) && fits(id))
+    };
+    let is_lowercase_id: fn(&[u8]) -> bool = |id| id.iter().all(is_lower_alphanumeric);
+    if is(b":django.contrib.sessions.cache", 32, is_lowercase_id)
+        || is(b":django.contrib.sessions.cached_db", 32, is_lowercase_id)
+    {
+        Some(Library::Django)
+    } else if is(b":sessions:", UUID_LEN, is_uuid) {
+        Some(Library::Spring)
+    } else if is(b"AuthSessionStore-", UUID_LEN, is_uuid) {
+        Some(Library::AspNetTickets)
+    } else if is(b":MWSession:", 32, is_lowercase_id) {
+        Some(Library::MediaWiki)
+    } else if is_rack(name) {
+        Some(Library::Rack)
+    } else if is_laravel(name) {
+        Some(Library::Laravel)
+    } else {
+        None
+    }
+}
+
+/// `shop:2::` and the SHA-256 of the ID. The `2` is Rack's ID version, not the end of `v2` or `42`.
+fn is_rack(name: &[u8]) -> bool {
+    let Some((head, digest)) = split_tail(name, 64) else { return false };
+    let Some(namespace) = head.strip_suffix(b"2::") else { return false };
+    let is_version =
+        namespace.ends_with(b"session") || !namespace.last().is_some_and(u8::is_ascii_alphanumeric);
+    is_version && digest.iter().all(is_lower_hex)
+}
+
+/// `shop_database_`, the cache prefix (`shop_cache:`, or empty in Laravel 11), and 40 letters and digits.
+fn is_laravel(name: &[u8]) -> bool {
+    let Some((head, id)) = split_tail(name, 40) else { return false };
+    let Some((b':' | b'_' | b'-', prefix)) = head.split_last() else { return false };
+    let prefix = prefix.strip_suffix(b"_").unwrap_or(prefix);
+    let has_prefix = prefix.ends_with(b"_database")
+        || prefix.ends_with(b"-database")
+        || (prefix.ends_with(b"cache") && contains(prefix, b"database"));
+    // Cache entries and rate limiters share the prefix, and are often named by a SHA-1 of the same length.
+    has_prefix && id.iter().all(u8::is_ascii_alphanumeric) && !id.iter().all(is_lower_hex)
+}
+
+/// Libraries that are recognized under any prefix by the JSON that they write.
+fn by_signature(name: &[u8], value: &[u8]) -> Option<Library> {
+    if !value.starts_with(b"{") {
+        return None;
+    }
+    let (_, id) = split_tail(name, SIGNED_ID_LEN_MIN)?;
+    if !id.iter().all(is_base64url) {
+        return None;
+    }
+    let start = value.get(..SIGNATURE_WINDOW).unwrap_or(value);
+    if has_express_cookie(start) {
+        Some(Library::Express)
+    } else if has_koa_expiry(value) {
+        Some(Library::Koa)
+    } else if has_own_token(name, start) {
+        Some(Library::BetterAuth)
+    } else {
+        None
+    }
+}
+
+/// express-session serializes the cookie first, as a flat object.
+fn has_express_cookie(value: &[u8]) -> bool {
+    let members =
+        value.strip_prefix(br#"{"cookie":{"#).and_then(|rest| rest.split(|byte| *byte == b'}').next());
+    members.is_some_and(|members| contains(members, br#""originalMaxAge":"#))
+}
+
+/// koa-session appends `_expire` and `_maxAge`, or `_session` for a cookie without an expiry.
+fn has_koa_expiry(value: &[u8]) -> bool {
+    let Some(members) = value.strip_suffix(b"}") else { return false };
+    let before_max_age = strip_number(members).strip_suffix(br#","_maxAge":"#);
+    before_max_age.is_some_and(|rest| strip_number(rest).ends_with(br#""_expire":"#))
+        || members.ends_with(br#","_session":true"#)
+}
+
+fn strip_number(text: &[u8]) -> &[u8] {
+    let digits = text.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
+    &text[..text.len() - digits]
+}
+
+/// Better Auth names the key after the session's token, which the value repeats.
+fn has_own_token(name: &[u8], value: &[u8]) -> bool {
+    const MEMBER: &[u8] = br#""token":""#;
+    const TOKEN_LEN: usize = 32;
+    let Some(session) = value.strip_prefix(br#"{"session":{"#) else { return false };
+    let Some((_, token)) = split_tail(name, TOKEN_LEN) else { return false };
+    session.windows(MEMBER.len() + TOKEN_LEN).any(|window| window.strip_prefix(MEMBER) == Some(token))
+}
+
+/// Where Passport, Django and Spring Security store the logged-in user.
+pub(super) struct PrincipalPaths {
+    passport: Vec<String>,
+    django: Vec<String>,
+    spring: Vec<String>,
+}
+
+impl PrincipalPaths {
+    pub(super) fn new() -> Self {
+        let path = |parts: &[&str]| parts.iter().map(|part| (*part).to_owned()).collect();
+        Self {
+            passport: path(&["passport", "user"]),
+            django: path(&["_auth_user_id"]),
+            spring: path(&["sessionAttr:SPRING_SECURITY_CONTEXT", "authentication", "principal"]),
+        }
+    }
+
+    pub(super) fn get(&self, name: &[u8], value: &[u8]) -> &[String] {
+        match Library::detect(name, value) {
+            Some(Library::Express) => &self.passport,
+            Some(Library::Django) => &self.django,
+            Some(Library::Spring) => &self.spring,
+            // A default prefix is enough here: looking for a user discards nothing, and a global logout must
+            // also find sessions with custom IDs.
+            _ if name.starts_with(EXPRESS_PREFIX) => &self.passport,
+            _ if name.starts_with(b":1:django.contrib.sessions.") => &self.django,
+            _ if name.starts_with(SPRING_PREFIX) => &self.spring,
+            _ => &[],
+        }
+    }
+}

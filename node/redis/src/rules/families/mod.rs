@@ -1,0 +1,115 @@
+//! PURE. Finds large key families that look like sessions but have no logout rule.
+//!
+//! A family is a prefix followed by one generated ID. Only prefixes are stored, never a part of an ID.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::shape::{contains, is_base64url, is_uuid};
+
+/// The most families that are counted at a time.
+const TRACKED_MAX: usize = 64;
+/// The most families that are reported.
+const REPORTED_MAX: usize = 8;
+/// A family is reported once this many of its keys were created.
+const REPORTED_KEYS_MIN: u64 = 100;
+/// A reported family has at least one in this many of the counted keys. The start of an ID can look like a word by
+/// chance, but no such word is this frequent.
+const REPORTED_SHARE: u64 = 1000;
+const PREFIX_LEN_MAX: usize = 64;
+const ID_LEN_MIN: usize = 16;
+const ID_LEN_MAX: usize = 256;
+/// Words in the prefixes of keys that have generated IDs but are not sessions.
+const OTHER_USES: [&[u8]; 6] = [b"lock", b"mutex", b"limit", b"throttle", b":expires:", b":index:"];
+
+/// Counts created keys by prefix, with the Misra-Gries algorithm: counts are exact up to `TRACKED_MAX` families, and
+/// lower bounds beyond that.
+#[derive(Debug, Default)]
+pub(crate) struct Families {
+    counts: BTreeMap<String, u64>,
+    total: u64,
+}
+
+impl Families {
+    /// Counts a newly created key that has no logout rule.
+    pub(crate) fn record(&mut self, name: &[u8]) {
+        let Some(prefix) = session_prefix(name) else { return };
+        self.total += 1;
+        if let Some(count) = self.counts.get_mut(prefix) {
+            *count += 1;
+        } else if self.counts.len() < TRACKED_MAX {
+            self.counts.insert(prefix.to_owned(), 1);
+        } else {
+            self.counts.retain(|_, count| {
+                *count -= 1;
+                *count > 0
+            });
+        }
+    }
+
+    /// The prefixes of the large families and how many keys each has created, largest first. The prefix is empty
+    /// for keys that are a bare ID.
+    pub(crate) fn largest(&self) -> Vec<(String, u64)> {
+        let threshold = REPORTED_KEYS_MIN.max(self.total / REPORTED_SHARE);
+        let large = self.counts.iter().filter(|(_, count)| **count >= threshold);
+        let mut families: Vec<_> = large.map(|(prefix, count)| (prefix.clone(), *count)).collect();
+        families.sort_by_key(|(_, count)| Reverse(*count));
+        families.truncate(REPORTED_MAX);
+        families
+    }
+}
+
+/// What precedes the ID, if the key ends in its only ID and nothing suggests another use.
+fn session_prefix(name: &[u8]) -> Option<&str> {
+    if name.len() > PREFIX_LEN_MAX + ID_LEN_MAX {
+        return None;
+    }
+    let mut segments = name.rsplit(|byte| !is_base64url(byte));
+    let id = strip_words(segments.next()?);
+    let prefix = &name[..name.len() - id.len()];
+    let is_family = id.len() >= ID_LEN_MIN
+        && prefix.len() <= PREFIX_LEN_MAX
+        && prefix.iter().all(u8::is_ascii_graphic)
+        && segments.all(|segment| strip_words(segment).len() < ID_LEN_MIN)
+        && !has_other_use(prefix, id);
+    std::str::from_utf8(prefix).ok().filter(|_| is_family)
+}
+
+fn has_other_use(prefix: &[u8], id: &[u8]) -> bool {
+    let mut buffer = [0; PREFIX_LEN_MAX];
+    let lowercase = &mut buffer[..prefix.len()];
+    lowercase.copy_from_slice(prefix);
+    lowercase.make_ascii_lowercase();
+    let has_lock_suffix = id.last_chunk::<4>().is_some_and(|end| end.eq_ignore_ascii_case(b"lock"));
+    has_lock_suffix || OTHER_USES.iter().any(|word| contains(lowercase, word))
+}
+
+/// Removes leading words such as `_oauth2_proxy-`. Their separators also occur inside IDs.
+fn strip_words(mut segment: &[u8]) -> &[u8] {
+    while !is_uuid(segment) {
+        let separator = segment.iter().skip(1).position(|byte| matches!(byte, b'_' | b'-'));
+        let Some((word, rest)) = separator.map(|index| segment.split_at(index + 1)) else { break };
+        if !is_word(word.strip_prefix(b"_").unwrap_or(word)) {
+            break;
+        }
+        segment = &rest[1..];
+    }
+    segment
+}
+
+/// Two or more letters in one case, optionally capitalized or followed by a digit, that are not a hex number.
+fn is_word(text: &[u8]) -> bool {
+    let letters = match text {
+        [letters @ .., b'0'..=b'9'] => letters,
+        _ => text,
+    };
+    let [first, rest @ ..] = letters else { return false };
+    let is_one_case = rest.iter().all(u8::is_ascii_lowercase) || letters.iter().all(u8::is_ascii_uppercase);
+    first.is_ascii_alphabetic()
+        && !rest.is_empty()
+        && is_one_case
+        && !letters.iter().all(u8::is_ascii_hexdigit)
+}
+
+#[cfg(test)]
+mod tests;

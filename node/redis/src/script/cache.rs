@@ -1,0 +1,73 @@
+//! The script cache behind `EVALSHA`.
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::sha1_hex;
+
+/// Total size of the cached scripts. Beyond it the cache is cleared, and clients resend their scripts after `NOSCRIPT`.
+const TEXTS_BYTES_MAX: usize = 4 << 20;
+
+/// The scripts that clients may call by their hash.
+#[derive(Default)]
+pub(crate) struct Scripts(Mutex<Texts>);
+
+#[derive(Default)]
+struct Texts {
+    by_hash: HashMap<String, Bytes>,
+    bytes: usize,
+}
+
+impl Scripts {
+    /// Caches a script and returns its hash.
+    pub(crate) fn keep(&self, text: &Bytes) -> String {
+        let hash = sha1_hex(text);
+        let mut texts = self.0.lock();
+        if !texts.by_hash.contains_key(&hash) {
+            if texts.bytes + text.len() > TEXTS_BYTES_MAX {
+                *texts = Texts::default();
+            }
+            texts.bytes += text.len();
+            texts.by_hash.insert(hash.clone(), text.clone());
+        }
+        hash
+    }
+
+    /// Looks up a script. The hash is case-insensitive.
+    pub(crate) fn get(&self, hash: &[u8]) -> Option<Bytes> {
+        let hash = std::str::from_utf8(hash).ok()?.to_ascii_lowercase();
+        self.0.lock().by_hash.get(&hash).cloned()
+    }
+
+    /// Clears the cache.
+    pub(crate) fn forget(&self) {
+        *self.0.lock() = Texts::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scripts_are_found_by_the_hash_that_clients_compute() {
+        let scripts = Scripts::default();
+        let hash = scripts.keep(&Bytes::from_static(b"return 1"));
+        assert_eq!(hash, "e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
+        assert_eq!(scripts.get(hash.to_uppercase().as_bytes()).unwrap(), "return 1");
+        scripts.forget();
+        assert_eq!(scripts.get(hash.as_bytes()), None);
+    }
+
+    #[test]
+    fn the_cache_is_bounded() {
+        let scripts = Scripts::default();
+        for number in 0..10_u8 {
+            scripts.keep(&vec![number; 1 << 20].into());
+            assert!(scripts.0.lock().bytes <= TEXTS_BYTES_MAX);
+        }
+        assert!(scripts.get(sha1_hex(&[9; 1 << 20]).as_bytes()).is_some());
+    }
+}

@@ -1,0 +1,194 @@
+//! Runs scripts within their limits.
+//!
+//! Creating a Lua state costs far more than a typical script, so each thread reuses one. `sandbox.lua` isolates the
+//! scripts from each other.
+
+use std::cell::{Cell, RefCell};
+
+use mlua::chunk::ChunkMode;
+use mlua::{Function, Lua, LuaOptions, MultiValue, StdLib, Table, Value};
+
+use super::values::{command_argument, from_lua, to_lua};
+use super::{Deadline, MEMORY_BYTES_MAX, failure, library, limits, sha1_hex, shebang};
+use crate::protocol::Reply;
+
+const CALLS_MAX: usize = 10_000;
+/// Compiling cannot be interrupted, and takes quadratic time for long chains of `elseif` or `break`.
+const SOURCE_BYTES_MAX: usize = 256 << 10;
+/// A state that has grown beyond this is dropped. That bounds the compiled scripts that it caches, and the garbage
+/// that counts against the next script's memory limit.
+const REUSED_BYTES_MAX: usize = 1 << 20;
+
+thread_local! {
+    static IDLE: Cell<Option<Interpreter>> = const { Cell::new(None) };
+}
+
+/// A script with its `KEYS` and `ARGV`.
+pub(crate) struct Script<'a> {
+    pub(crate) text: &'a [u8],
+    pub(crate) keys: &'a [&'a [u8]],
+    pub(crate) arguments: &'a [&'a [u8]],
+}
+
+/// Runs a script once. `call` executes the commands of `redis.call` and `redis.pcall`; it gets at least the name.
+///
+/// # Errors
+/// The script has exceeded a limit, so its writes must be discarded. Its own errors are replies, and keep its writes.
+pub(crate) fn run(
+    script: &Script<'_>,
+    deadline: &Deadline,
+    call: &mut dyn FnMut(&[&[u8]]) -> Reply,
+) -> Result<Reply, Reply> {
+    with_interpreter(|interpreter| {
+        let function = match interpreter.compile(script.text) {
+            Ok(function) => function,
+            Err(invalid) => return Ok(invalid),
+        };
+        let lua = &interpreter.lua;
+        let outcome = limits::start(lua, deadline).and_then(|()| interpreter.execute(function, script, call));
+        limits::finish(lua).and(outcome).map_err(error_reply)
+    })
+}
+
+/// Compiles a script without running it.
+pub(crate) fn check(text: &[u8]) -> Result<(), Reply> {
+    with_interpreter(|interpreter| interpreter.compile(text).map(drop))
+}
+
+fn with_interpreter<T>(task: impl FnOnce(&Interpreter) -> Result<T, Reply>) -> Result<T, Reply> {
+    let interpreter = IDLE.take().map_or_else(Interpreter::new, Ok).map_err(error_reply)?;
+    let outcome = task(&interpreter);
+    if interpreter.lua.used_memory() <= REUSED_BYTES_MAX {
+        IDLE.set(Some(interpreter));
+    }
+    outcome
+}
+
+fn error_reply(error: mlua::Error) -> Reply {
+    Reply::Error(format!("ERR {}", failure::message(&error)))
+}
+
+struct Interpreter {
+    /// The function that `sandbox.lua` returns.
+    run_sandboxed: Function,
+    /// Compiled scripts by source text. They are in Lua's heap so that `REUSED_BYTES_MAX` covers them.
+    compiled: Table,
+    lua: Lua,
+}
+
+impl Interpreter {
+    fn new() -> mlua::Result<Self> {
+        let lua = Lua::new_with(StdLib::MATH | StdLib::STRING | StdLib::TABLE, LuaOptions::default())?;
+        let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
+        let run_sandboxed = sandbox.call((
+            library::create_all(&lua)?,
+            library::create_search(&lua)?,
+            lua.create_function(failure::caught)?,
+            lua.create_function(failure::uncaught)?,
+        ))?;
+        let compiled = lua.create_table()?;
+        lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+        Ok(Self { run_sandboxed, compiled, lua })
+    }
+
+    fn compile(&self, text: &[u8]) -> Result<Function, Reply> {
+        if text.len() > SOURCE_BYTES_MAX {
+            return Err(Reply::Error(format!("ERR a script may have at most {SOURCE_BYTES_MAX} bytes")));
+        }
+        self.compile_source(shebang::strip(text)?).map_err(|error| {
+            Reply::Error(format!("ERR Error compiling script (new function): {}", failure::message(&error)))
+        })
+    }
+
+    fn compile_source(&self, source: &[u8]) -> mlua::Result<Function> {
+        let cache_key = self.lua.create_string(source)?;
+        if let Some(function) = self.compiled.raw_get(&cache_key)? {
+            return Ok(function);
+        }
+        // Lua does not verify bytecode, so only source text is accepted.
+        let chunk = self.lua.load(source).set_mode(ChunkMode::Text).set_name(failure::SOURCE);
+        let function = chunk.into_function()?;
+        self.compiled.raw_set(cache_key, &function)?;
+        Ok(function)
+    }
+
+    fn execute(
+        &self,
+        function: Function,
+        script: &Script<'_>,
+        call: &mut dyn FnMut(&[&[u8]]) -> Reply,
+    ) -> mlua::Result<Reply> {
+        let keys = self.string_array(script.keys)?;
+        let arguments = self.string_array(script.arguments)?;
+        let commands = RefCell::new(Commands { call, count: 0 });
+        library::reset();
+        let outcome = self.lua.scope(|scope| {
+            let call = scope.create_function(|lua, parts| match commands.borrow_mut().execute(parts) {
+                Reply::Error(message) => Err(failure::coded(message)),
+                reply => to_lua(lua, &reply),
+            })?;
+            let protected_call =
+                scope.create_function(|lua, parts| to_lua(lua, &commands.borrow_mut().execute(parts)))?;
+            self.run_sandboxed.call((function, keys, arguments, call, protected_call))
+        });
+        if commands.into_inner().count > CALLS_MAX {
+            return Err(mlua::Error::runtime(too_many_calls()));
+        }
+        match outcome? {
+            (true, result) => from_lua(&self.lua, &result),
+            (false, Value::Table(report)) => {
+                let text: String = report.raw_get("text")?;
+                Ok(Reply::Error(match report.raw_get::<Option<usize>>("line")? {
+                    Some(line) => {
+                        format!("{text} script: {}, on {}:{line}.", sha1_hex(script.text), failure::SOURCE)
+                    }
+                    None => text,
+                }))
+            }
+            // Lua does not call the message handler when it is out of memory.
+            (false, error) => Err(mlua::Error::runtime(error.to_string()?)),
+        }
+    }
+
+    fn string_array(&self, items: &[&[u8]]) -> mlua::Result<Table> {
+        let array = self.lua.create_table_with_capacity(items.len(), 0)?;
+        for item in items {
+            // Strings whose hashes collide take quadratic time.
+            limits::check(&self.lua)?;
+            array.raw_push(self.lua.create_string(item)?)?;
+        }
+        Ok(array)
+    }
+}
+
+fn too_many_calls() -> String {
+    format!("a script may call at most {CALLS_MAX} commands")
+}
+
+/// Executes and counts the commands of one script.
+struct Commands<'a> {
+    call: &'a mut dyn FnMut(&[&[u8]]) -> Reply,
+    count: usize,
+}
+
+impl Commands<'_> {
+    fn execute(&mut self, values: MultiValue) -> Reply {
+        let reject = |message: &str| Reply::Error(format!("ERR {message}"));
+        if values.is_empty() {
+            return reject("Please specify at least one argument for this redis lib call");
+        }
+        self.count += 1;
+        if self.count > CALLS_MAX {
+            return reject(&too_many_calls());
+        }
+        // The same large string may be passed many times.
+        let strings = values.iter().filter_map(Value::as_string);
+        if strings.map(|text| text.as_bytes().len()).sum::<usize>() > MEMORY_BYTES_MAX {
+            return reject(&format!("a command in a script may have at most {MEMORY_BYTES_MAX} bytes"));
+        }
+        let Some(parts) = values.iter().map(command_argument).collect::<Option<Vec<_>>>() else {
+            return reject("Lua redis lib command arguments must be strings or integers");
+        };
+        (self.call)(&parts.iter().map(Vec::as_slice).collect::<Vec<_>>())
+    }
+}

@@ -1,0 +1,55 @@
+//! PURE. Argument checks with the coercions and messages of Lua's auxiliary library.
+
+use mlua::{Lua, LuaString, MultiValue, Value};
+
+use crate::script::number::truncate;
+use crate::script::{failure, limits};
+
+/// The arguments of a library function. Positions start at 1, as in Lua's messages.
+pub(super) struct Arguments<'a> {
+    lua: &'a Lua,
+    function: &'static str,
+    values: MultiValue,
+}
+
+impl<'a> Arguments<'a> {
+    pub(super) fn new(lua: &'a Lua, function: &'static str, values: MultiValue) -> Self {
+        Self { lua, function, values }
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.values.len()
+    }
+
+    pub(super) fn value(&self, position: usize) -> Value {
+        self.values.get(position - 1).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn number(&self, position: usize) -> mlua::Result<f64> {
+        // Converting a long string is slow, and a function may get thousands of them.
+        limits::check(self.lua)?;
+        self.lua.coerce_number(self.value(position))?.ok_or_else(|| self.wrong_type(position, "number"))
+    }
+
+    pub(super) fn integer(&self, position: usize) -> mlua::Result<i64> {
+        self.number(position).map(truncate)
+    }
+
+    pub(super) fn string(&self, position: usize) -> mlua::Result<LuaString> {
+        self.lua.coerce_string(self.value(position))?.ok_or_else(|| self.wrong_type(position, "string"))
+    }
+
+    pub(super) fn invalid(&self, position: usize, reason: &str) -> mlua::Error {
+        failure::located(self.lua, format!("bad argument #{position} to '{}' ({reason})", self.function))
+    }
+
+    fn wrong_type(&self, position: usize, expected: &str) -> mlua::Error {
+        let actual = match self.values.get(position - 1) {
+            None => "no value",
+            Some(Value::Integer(_)) => "number",
+            Some(Value::LightUserData(_)) => "userdata",
+            Some(value) => value.type_name(),
+        };
+        self.invalid(position, &format!("{expected} expected, got {actual}"))
+    }
+}

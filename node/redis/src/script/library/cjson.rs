@@ -1,0 +1,198 @@
+//! PURE. The `cjson` library. The encoder's output matches Redis's byte for byte.
+
+use std::fmt;
+
+use mlua::{Lua, Table, Value};
+use serde::de::{self, DeserializeSeed, MapAccess, SeqAccess, Visitor};
+
+use super::{array_shape, check_buffer, define};
+use crate::script::failure::located;
+use crate::script::limits;
+use crate::script::number::format_general;
+use crate::script::values::as_number;
+
+/// The same limit as serde_json has for decoding.
+const DEPTH_MAX: usize = 127;
+const SIGNIFICANT_DIGITS: usize = 14;
+/// Arrays up to this length may have any number of holes. Longer ones must be at least half full.
+const SPARSE_LENGTH_MAX: usize = 10;
+
+pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
+    let library = lua.create_table_from([("null", Value::NULL)])?;
+    define(lua, &library, "encode", |lua, arguments| {
+        if arguments.count() != 1 {
+            return Err(arguments.invalid(1, "expected 1 argument"));
+        }
+        let mut encoder = Encoder { lua, out: Vec::new() };
+        encoder.value(&arguments.value(1), 0)?;
+        lua.create_string(encoder.out)
+    })?;
+    define(lua, &library, "decode", |lua, arguments| {
+        if arguments.count() != 1 {
+            return Err(arguments.invalid(1, "expected 1 argument"));
+        }
+        let text = arguments.string(1)?.as_bytes();
+        let mut parser = serde_json::Deserializer::from_slice(&text);
+        let decoded = Decoder(lua).deserialize(&mut parser).and_then(|value| parser.end().map(|()| value));
+        decoded.map_err(|error| located(lua, error))
+    })?;
+    Ok(library)
+}
+
+struct Encoder<'a> {
+    lua: &'a Lua,
+    out: Vec<u8>,
+}
+
+impl Encoder<'_> {
+    fn value(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
+        limits::check(self.lua)?;
+        match value {
+            Value::Nil | Value::LightUserData(_) => self.out.extend(b"null"),
+            Value::Boolean(true) => self.out.extend(b"true"),
+            Value::Boolean(false) => self.out.extend(b"false"),
+            Value::String(text) => self.string(&text.as_bytes())?,
+            Value::Table(table) => self.table(table, depth + 1)?,
+            other => match as_number(other) {
+                Some(number) => self.number(number)?,
+                None => return Err(self.unsupported(other.type_name(), "type not supported")),
+            },
+        }
+        check_buffer(self.lua, self.out.len())
+    }
+
+    fn number(&mut self, number: f64) -> mlua::Result<()> {
+        if !number.is_finite() {
+            return Err(self.unsupported("number", "must not be NaN or Inf"));
+        }
+        self.out.extend(format_general(number, SIGNIFICANT_DIGITS).bytes());
+        Ok(())
+    }
+
+    fn string(&mut self, bytes: &[u8]) -> mlua::Result<()> {
+        self.out.push(b'"');
+        for &byte in bytes {
+            match byte {
+                b'"' | b'\\' | b'/' => self.out.extend([b'\\', byte]),
+                0x08 => self.out.extend(br"\b"),
+                b'\t' => self.out.extend(br"\t"),
+                b'\n' => self.out.extend(br"\n"),
+                0x0C => self.out.extend(br"\f"),
+                b'\r' => self.out.extend(br"\r"),
+                ..0x20 | 0x7F => self.out.extend(format!(r"\u{byte:04x}").bytes()),
+                _ => self.out.push(byte),
+            }
+            check_buffer(self.lua, self.out.len())?;
+        }
+        self.out.push(b'"');
+        Ok(())
+    }
+
+    fn table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
+        if depth > DEPTH_MAX {
+            return Err(located(self.lua, format!("Cannot serialise, excessive nesting ({depth})")));
+        }
+        match array_shape(self.lua, table)? {
+            None | Some((0, _)) => self.object(table, depth),
+            Some((length, count)) if length > SPARSE_LENGTH_MAX.max(2 * count) => {
+                Err(self.unsupported("table", "excessively sparse array"))
+            }
+            Some((length, _)) => {
+                for index in 1..=length {
+                    self.out.push(if index == 1 { b'[' } else { b',' });
+                    self.value(&table.raw_get(index)?, depth)?;
+                }
+                self.out.push(b']');
+                Ok(())
+            }
+        }
+    }
+
+    fn object(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
+        self.out.push(b'{');
+        for (index, entry) in table.pairs::<Value, Value>().enumerate() {
+            let (name, value) = entry?;
+            if index > 0 {
+                self.out.push(b',');
+            }
+            if let Value::String(name) = &name {
+                self.string(&name.as_bytes())?;
+            } else if let Some(number) = as_number(&name) {
+                self.out.push(b'"');
+                self.number(number)?;
+                self.out.push(b'"');
+            } else {
+                return Err(self.unsupported(name.type_name(), "table key must be a number or string"));
+            }
+            self.out.push(b':');
+            self.value(&value, depth)?;
+        }
+        self.out.push(b'}');
+        Ok(())
+    }
+
+    fn unsupported(&self, type_name: &str, reason: &str) -> mlua::Error {
+        located(self.lua, format!("Cannot serialise {type_name}: {reason}"))
+    }
+}
+
+/// Builds Lua values directly, so that Lua's memory limit covers them.
+#[derive(Clone, Copy)]
+struct Decoder<'a>(&'a Lua);
+
+impl<'de> DeserializeSeed<'de> for Decoder<'_> {
+    type Value = Value;
+
+    fn deserialize<D: de::Deserializer<'de>>(self, parser: D) -> Result<Value, D::Error> {
+        limits::check(self.0).map_err(de::Error::custom)?;
+        parser.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for Decoder<'_> {
+    type Value = Value;
+
+    fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("a JSON value")
+    }
+
+    fn visit_unit<E>(self) -> Result<Value, E> {
+        Ok(Value::NULL)
+    }
+
+    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
+        Ok(Value::Boolean(value))
+    }
+
+    fn visit_i64<E>(self, number: i64) -> Result<Value, E> {
+        Ok(Value::Number(number as f64))
+    }
+
+    fn visit_u64<E>(self, number: u64) -> Result<Value, E> {
+        Ok(Value::Number(number as f64))
+    }
+
+    fn visit_f64<E>(self, number: f64) -> Result<Value, E> {
+        Ok(Value::Number(number))
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<Value, E> {
+        self.0.create_string(text).map(Value::String).map_err(E::custom)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
+        let table = self.0.create_table().map_err(de::Error::custom)?;
+        while let Some(item) = items.next_element_seed(self)? {
+            table.raw_push(item).map_err(de::Error::custom)?;
+        }
+        Ok(Value::Table(table))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Value, A::Error> {
+        let table = self.0.create_table().map_err(de::Error::custom)?;
+        while let Some((name, value)) = members.next_entry_seed(self, self)? {
+            table.raw_set(name, value).map_err(de::Error::custom)?;
+        }
+        Ok(Value::Table(table))
+    }
+}

@@ -1,0 +1,128 @@
+//! PURE. The `cmsgpack` library: MessagePack.
+
+use mlua::{Lua, MultiValue, Table, Value};
+use rmp::{Marker, decode, encode};
+
+use super::{RESULTS_MAX, array_shape, check_buffer, define};
+use crate::script::failure::located;
+use crate::script::limits;
+
+/// As in Redis, tables that are nested more deeply are encoded as nil.
+const ENCODED_DEPTH_MAX: usize = 16;
+const DECODED_DEPTH_MAX: usize = 128;
+const TRUNCATED: &str = "Missing bytes in input.";
+
+pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
+    let library = lua.create_table()?;
+    define(lua, &library, "pack", |lua, arguments| {
+        if arguments.count() == 0 {
+            return Err(arguments.invalid(0, "MessagePack pack needs input."));
+        }
+        let mut out = Vec::new();
+        for position in 1..=arguments.count() {
+            pack(lua, &arguments.value(position), 0, &mut out)?;
+        }
+        lua.create_string(out)
+    })?;
+    define(lua, &library, "unpack", |lua, arguments| {
+        let input = arguments.string(1)?.as_bytes();
+        let mut decoder = Decoder { lua, input: &input };
+        let mut values = MultiValue::new();
+        while !decoder.input.is_empty() {
+            if values.len() == RESULTS_MAX {
+                return Err(located(lua, "too many results to unpack"));
+            }
+            values.push_back(decoder.value(0)?);
+        }
+        Ok(values)
+    })?;
+    Ok(library)
+}
+
+/// Lengths fit in `u32` because of the memory limit.
+fn pack(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
+    limits::check(lua)?;
+    match value {
+        Value::Boolean(value) => encode::write_bool(out, *value)?,
+        Value::Integer(number) => _ = encode::write_sint(out, *number).map_err(mlua::Error::external)?,
+        Value::Number(number) if f64::from(*number as f32) == *number => {
+            encode::write_f32(out, *number as f32).map_err(mlua::Error::external)?;
+        }
+        Value::Number(number) => encode::write_f64(out, *number).map_err(mlua::Error::external)?,
+        Value::String(text) => {
+            let bytes = text.as_bytes();
+            encode::write_str_len(out, bytes.len() as u32).map_err(mlua::Error::external)?;
+            out.extend_from_slice(&bytes);
+        }
+        Value::Table(table) if depth < ENCODED_DEPTH_MAX => pack_table(lua, table, depth + 1, out)?,
+        _ => encode::write_nil(out)?,
+    }
+    check_buffer(lua, out.len())
+}
+
+fn pack_table(lua: &Lua, table: &Table, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
+    if let Some((length, _)) = array_shape(lua, table)?.filter(|(length, count)| length == count) {
+        encode::write_array_len(out, length as u32).map_err(mlua::Error::external)?;
+        return (1..=length).try_for_each(|index| pack(lua, &table.raw_get(index)?, depth, out));
+    }
+    let count = table.pairs::<Value, Value>().count();
+    encode::write_map_len(out, count as u32).map_err(mlua::Error::external)?;
+    table.pairs::<Value, Value>().try_for_each(|entry| {
+        let (key, value) = entry?;
+        pack(lua, &key, depth, out)?;
+        pack(lua, &value, depth, out)
+    })
+}
+
+struct Decoder<'a> {
+    lua: &'a Lua,
+    input: &'a [u8],
+}
+
+impl<'a> Decoder<'a> {
+    /// The marker is checked before each read, so a read can fail only at the end of the input.
+    fn read<T, E>(&mut self, read: impl FnOnce(&mut &'a [u8]) -> Result<T, E>) -> mlua::Result<T> {
+        read(&mut self.input).map_err(|_| located(self.lua, TRUNCATED))
+    }
+
+    fn value(&mut self, depth: usize) -> mlua::Result<Value> {
+        limits::check(self.lua)?;
+        if depth > DECODED_DEPTH_MAX {
+            return Err(located(self.lua, "Input is nested too deeply."));
+        }
+        let marker = self.input.first().ok_or_else(|| located(self.lua, TRUNCATED))?;
+        Ok(match Marker::from_u8(*marker) {
+            Marker::Null => self.read(decode::read_nil).map(|()| Value::Nil)?,
+            Marker::True | Marker::False => Value::Boolean(self.read(decode::read_bool)?),
+            Marker::FixPos(_) | Marker::U8 | Marker::U16 | Marker::U32 | Marker::U64 => {
+                Value::Number(self.read(decode::read_int::<u64, _>)? as f64)
+            }
+            Marker::FixNeg(_) | Marker::I8 | Marker::I16 | Marker::I32 | Marker::I64 => {
+                Value::Number(self.read(decode::read_int::<i64, _>)? as f64)
+            }
+            Marker::F32 => Value::Number(self.read(decode::read_f32)?.into()),
+            Marker::F64 => Value::Number(self.read(decode::read_f64)?),
+            Marker::FixStr(_) | Marker::Str8 | Marker::Str16 | Marker::Str32 => {
+                let length = self.read(decode::read_str_len)? as usize;
+                let bytes = self.read(|input| input.split_off(..length).ok_or(()))?;
+                Value::String(self.lua.create_string(bytes)?)
+            }
+            Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => {
+                let table = self.lua.create_table()?;
+                for index in 1..=self.read(decode::read_array_len)? {
+                    table.raw_set(index, self.value(depth + 1)?)?;
+                }
+                Value::Table(table)
+            }
+            Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => {
+                let table = self.lua.create_table()?;
+                for _ in 0..self.read(decode::read_map_len)? {
+                    table.raw_set(self.value(depth + 1)?, self.value(depth + 1)?)?;
+                }
+                Value::Table(table)
+            }
+            // Redis supports neither the binary nor the extension types.
+            _ => return Err(located(self.lua, "Bad data format in input.")),
+        })
+    }
+}

@@ -1,0 +1,63 @@
+//! `math.random` and `math.randomseed`, on the POSIX `lrand48` generator as in Redis.
+//!
+//! As in Redis 7.0, the sequence starts from a fixed seed and continues from one script to the next. Unlike in Redis,
+//! `math.randomseed` affects only the script that calls it.
+
+use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use mlua::{Lua, Table};
+
+use super::define;
+use crate::script::failure;
+
+const MULTIPLIER: u64 = 0x5_DEEC_E66D;
+const INCREMENT: u64 = 0xB;
+const STATE_MASK: u64 = (1 << 48) - 1;
+const SEED_LOW_BITS: u64 = 0x330E;
+const DEFAULT_SEED: u64 = 0x1234_ABCD;
+const OUTPUT_MAX: u64 = i32::MAX as u64;
+
+/// Shared by all threads, which come and go. Concurrent scripts may draw the same number.
+static UNSEEDED: AtomicU64 = AtomicU64::new(DEFAULT_SEED << 16 | SEED_LOW_BITS);
+
+thread_local! {
+    static SEEDED: Cell<Option<u64>> = const { Cell::new(None) };
+}
+
+/// Discards the previous script's seed.
+pub(in crate::script) fn reset() {
+    SEEDED.set(None);
+}
+
+pub(super) fn install(lua: &Lua, math: &Table) -> mlua::Result<()> {
+    define(lua, math, "randomseed", |_, arguments| {
+        SEEDED.set(Some(u64::from(arguments.integer(1)? as u32) << 16 | SEED_LOW_BITS));
+        Ok(())
+    })?;
+    define(lua, math, "random", |lua, arguments| {
+        let fraction = next_fraction();
+        let bound = |position| arguments.integer(position).map(|bound| f64::from(bound as i32));
+        let range = match arguments.count() {
+            0 => return Ok(fraction),
+            1 => 1.0..=bound(1)?,
+            2 => bound(1)?..=bound(2)?,
+            _ => return Err(failure::located(lua, "wrong number of arguments")),
+        };
+        if range.is_empty() {
+            return Err(arguments.invalid(arguments.count(), "interval is empty"));
+        }
+        Ok((fraction * (range.end() - range.start() + 1.0)).floor() + range.start())
+    })
+}
+
+/// Returns a number in `[0, 1)`.
+fn next_fraction() -> f64 {
+    let previous = SEEDED.get().unwrap_or(UNSEEDED.load(Ordering::Relaxed));
+    let state = previous.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & STATE_MASK;
+    match SEEDED.get() {
+        Some(_) => SEEDED.set(Some(state)),
+        None => UNSEEDED.store(state, Ordering::Relaxed),
+    }
+    ((state >> 17) % OUTPUT_MAX) as f64 / OUTPUT_MAX as f64
+}

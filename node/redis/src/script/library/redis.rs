@@ -1,0 +1,76 @@
+//! PURE. The `redis` library, except for `call` and `pcall`, which the interpreter supplies for each run.
+
+use mlua::{Lua, Table, Value};
+
+use super::{Arguments, define};
+use crate::script::failure::coded;
+use crate::script::sha1_hex;
+
+const CONSTANTS: [(&str, i32); 10] = [
+    ("LOG_DEBUG", 0),
+    ("LOG_VERBOSE", 1),
+    ("LOG_NOTICE", 2),
+    ("LOG_WARNING", 3),
+    ("REPL_NONE", 0),
+    ("REPL_AOF", 1),
+    ("REPL_SLAVE", 2),
+    ("REPL_REPLICA", 2),
+    ("REPL_ALL", REPL_ALL),
+    ("REDIS_VERSION_NUM", 0x07_00_00),
+];
+const REPL_ALL: i32 = 3;
+
+pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
+    let library = lua.create_table_from(CONSTANTS)?;
+    library.raw_set("REDIS_VERSION", "7.0.0")?;
+    define(lua, &library, "error_reply", |lua, arguments| reply_table(lua, arguments, "err", with_code))?;
+    define(lua, &library, "status_reply", |lua, arguments| reply_table(lua, arguments, "ok", str::to_owned))?;
+    define(lua, &library, "sha1hex", |lua, arguments| {
+        if arguments.count() != 1 {
+            return Err(coded("ERR wrong number of arguments"));
+        }
+        let text = lua.coerce_string(arguments.value(1))?;
+        Ok(text.map_or_else(|| sha1_hex(b""), |text| sha1_hex(&text.as_bytes())))
+    })?;
+    // The message is dropped, because it may contain keys or session data.
+    define(lua, &library, "log", |_, arguments| match arguments.integer(1) {
+        _ if arguments.count() < 2 => Err(coded("ERR redis.log() requires two arguments or more.")),
+        Ok(0..=3) => Ok(()),
+        Ok(_) => Err(coded("ERR Invalid debug level.")),
+        Err(_) => Err(coded("ERR First argument must be a number (log level).")),
+    })?;
+    define(lua, &library, "setresp", |_, arguments| match arguments.integer(1) {
+        _ if arguments.count() != 1 => Err(coded("ERR redis.setresp() requires one argument.")),
+        Ok(2) => Ok(()),
+        Ok(3) => Err(coded("ERR redis.setresp(3) is not supported")),
+        _ => Err(coded("ERR RESP version must be 2 or 3.")),
+    })?;
+    // Replication always carries a script's effects, and all of them.
+    define(lua, &library, "replicate_commands", |_, _| Ok(true))?;
+    define(lua, &library, "set_repl", |_, arguments| match arguments.integer(1) {
+        Ok(flags) if flags == i64::from(REPL_ALL) => Ok(()),
+        _ => Err(coded("ERR redis.set_repl() supports only redis.REPL_ALL")),
+    })?;
+    Ok(library)
+}
+
+fn reply_table(
+    lua: &Lua,
+    arguments: &Arguments<'_>,
+    field: &str,
+    format: fn(&str) -> String,
+) -> mlua::Result<Table> {
+    match arguments.value(1) {
+        Value::String(text) if arguments.count() == 1 => {
+            lua.create_table_from([(field, format(&text.to_string_lossy()))])
+        }
+        _ => lua.create_table_from([("err", "ERR wrong number or type of arguments")]),
+    }
+}
+
+/// Redis takes the first of several words as the error code, and gives a single word the code `ERR`.
+fn with_code(message: &str) -> String {
+    let message = message.strip_prefix('-').unwrap_or(message);
+    let (code, text) = message.split_once(' ').unwrap_or(("ERR", message));
+    format!("{code} {}", text.trim_matches(['\r', '\n']))
+}

@@ -1,0 +1,84 @@
+//! Stops a script that runs too long.
+//!
+//! Counting instructions is not enough: one instruction can copy megabytes, and a library call is a single instruction.
+//! So the hook and every library loop also check a deadline.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use mlua::{HookTriggers, Lua, VmState};
+use sojourn_base::env::Clock;
+
+/// For all scripts and commands of a transaction together. It must end well before its locks expire.
+pub(crate) const TIME_MAX: Duration = Duration::from_secs(1);
+const INSTRUCTIONS_MAX: u32 = 20_000_000;
+/// Few enough that the most expensive instructions overshoot the deadline by less than a second.
+const INSTRUCTIONS_PER_CHECK: u32 = 32;
+
+/// When a transaction must stop running.
+#[derive(Clone)]
+pub(crate) struct Deadline {
+    pub(crate) clock: Arc<dyn Clock>,
+    /// On the monotonic clock.
+    pub(crate) at: Duration,
+}
+
+impl Deadline {
+    pub(crate) fn time_left(&self) -> Duration {
+        self.at.saturating_sub(self.clock.monotonic())
+    }
+
+    /// The error is the message for the client.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        if self.time_left().is_zero() {
+            return Err(format!("a script or transaction may run for at most {} ms", TIME_MAX.as_millis()));
+        }
+        Ok(())
+    }
+}
+
+/// The limits of the script that is running.
+struct Limits {
+    deadline: Deadline,
+    checks_left: Cell<u32>,
+}
+
+impl Limits {
+    fn check(&self) -> mlua::Result<()> {
+        if self.checks_left.get() == 0 {
+            return Err(mlua::Error::runtime(format!(
+                "the script exceeded the limit of {INSTRUCTIONS_MAX} instructions"
+            )));
+        }
+        self.deadline.check().map_err(mlua::Error::runtime)
+    }
+}
+
+pub(super) fn start(lua: &Lua, deadline: &Deadline) -> mlua::Result<()> {
+    let checks_left = Cell::new(INSTRUCTIONS_MAX / INSTRUCTIONS_PER_CHECK);
+    lua.set_app_data(Limits { deadline: deadline.clone(), checks_left });
+    lua.set_hook(HookTriggers::new().every_nth_instruction(INSTRUCTIONS_PER_CHECK), |lua, _| {
+        if let Some(limits) = lua.app_data_ref::<Limits>() {
+            limits.checks_left.update(|left| left.saturating_sub(1));
+        }
+        if let Err(exceeded) = check(lua) {
+            // The script can catch the error, so every further instruction raises it again.
+            let again = exceeded.clone();
+            lua.set_hook(HookTriggers::new().every_nth_instruction(1), move |_, _| Err(again.clone()))?;
+            return Err(exceeded);
+        }
+        Ok(VmState::Continue)
+    })
+}
+
+/// Fails once the running script has exceeded a limit.
+pub(super) fn check(lua: &Lua) -> mlua::Result<()> {
+    lua.app_data_ref::<Limits>().map_or(Ok(()), |limits| limits.check())
+}
+
+/// Fails if the script has exceeded a limit, even if it has caught that error.
+pub(super) fn finish(lua: &Lua) -> mlua::Result<()> {
+    lua.remove_hook();
+    lua.remove_app_data::<Limits>().map_or(Ok(()), |limits| limits.check())
+}

@@ -1,0 +1,32 @@
+//! Lua 5.1 scripts (`EVAL`), with the libraries, conversions and error messages of Redis 7.0.
+
+mod cache;
+mod failure;
+mod interpreter;
+mod library;
+mod limits;
+mod number;
+mod shebang;
+mod slots;
+#[cfg(test)]
+mod tests;
+mod values;
+
+use std::fmt::Write as _;
+
+pub(crate) use cache::Scripts;
+pub(crate) use interpreter::{Script, check, run};
+pub(crate) use limits::{Deadline, TIME_MAX};
+pub(crate) use slots::{Slot, Slots};
+
+/// The memory limit of a script. It also bounds its reply and every buffer that a library builds outside Lua's heap.
+const MEMORY_BYTES_MAX: usize = 32 << 20;
+
+/// Redis identifies scripts by this hash. It has no security role.
+fn sha1_hex(text: &[u8]) -> String {
+    let hash = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, text);
+    hash.as_ref().iter().fold(String::with_capacity(40), |mut hex, byte| {
+        let _ = write!(hex, "{byte:02x}");
+        hex
+    })
+}

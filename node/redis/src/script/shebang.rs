@@ -1,0 +1,33 @@
+//! PURE. The optional `#!lua flags=…` line of a script.
+
+use crate::protocol::Reply;
+
+/// These flags concern server states that do not occur here.
+const IGNORED_FLAGS: [&str; 4] = ["allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+
+/// Returns the Lua source. It keeps the line break after the shebang, so that line numbers stay correct.
+pub(super) fn strip(text: &[u8]) -> Result<&[u8], Reply> {
+    if !text.starts_with(b"#!") {
+        return Ok(text);
+    }
+    let reject = |message: String| Err(Reply::Error(format!("ERR {message}")));
+    let Some(end) = text.iter().position(|byte| *byte == b'\n') else {
+        return reject("Invalid script shebang".to_owned());
+    };
+    let line = String::from_utf8_lossy(&text[..end]);
+    let mut words = line.split_ascii_whitespace();
+    if let Some(engine) = words.next().filter(|engine| *engine != "#!lua") {
+        return reject(format!("Unexpected engine in script shebang: {engine}"));
+    }
+    for option in words {
+        let Some(flags) = option.strip_prefix("flags=") else {
+            return reject(format!("Unknown lua shebang option: {option}"));
+        };
+        match flags.split_terminator(',').find(|flag| !IGNORED_FLAGS.contains(flag)) {
+            Some("no-writes") => return reject("the script flag no-writes is not supported".to_owned()),
+            Some(flag) => return reject(format!("Unexpected flag in script shebang: {flag}")),
+            None => {}
+        }
+    }
+    Ok(&text[end..])
+}

@@ -1,0 +1,125 @@
+//! PURE. Conversions between replies and Lua values, by the RESP2 rules of Redis.
+
+use bytes::Bytes;
+use mlua::{Lua, Table, Value};
+
+use super::number::{format_general, truncate};
+use super::{MEMORY_BYTES_MAX, limits};
+use crate::protocol::Reply;
+
+/// Nesting limit of a script's reply. A table may contain itself.
+const DEPTH_MAX: usize = 64;
+/// Significant digits that preserve every `f64`.
+const EXACT_DIGITS: usize = 17;
+
+/// Converts an argument of `redis.call`. Returns `None` unless it is a string or a number.
+pub(super) fn command_argument(value: &Value) -> Option<Vec<u8>> {
+    match value {
+        Value::String(text) => Some(text.as_bytes().to_vec()),
+        other => Some(format_general(as_number(other)?, EXACT_DIGITS).into_bytes()),
+    }
+}
+
+/// Lua 5.1 has one number type, which mlua splits in two.
+pub(super) fn as_number(value: &Value) -> Option<f64> {
+    match value {
+        Value::Integer(number) => Some(*number as f64),
+        Value::Number(number) => Some(*number),
+        _ => None,
+    }
+}
+
+pub(super) fn to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
+    limits::check(lua)?;
+    let sequence = |items: &mut dyn Iterator<Item = &Reply>| {
+        let table = lua.create_table_with_capacity(items.size_hint().0, 0)?;
+        for item in items {
+            table.raw_push(to_lua(lua, item)?)?;
+        }
+        Ok(Value::Table(table))
+    };
+    match reply {
+        Reply::Word(word) => lua.create_table_from([("ok", word.as_ref())]).map(Value::Table),
+        Reply::Error(message) => lua.create_table_from([("err", message.as_str())]).map(Value::Table),
+        Reply::Integer(number) => Ok(Value::Number(*number as f64)),
+        Reply::Bulk(bytes) => lua.create_string(bytes).map(Value::String),
+        Reply::Text(text) => lua.create_string(text).map(Value::String),
+        // A Lua `nil` would end the array that contains it.
+        Reply::Nil | Reply::NilArray => Ok(Value::Boolean(false)),
+        Reply::Array(items) | Reply::Set(items) | Reply::Push(items) => sequence(&mut items.iter()),
+        Reply::Map(entries) => sequence(&mut entries.iter().flat_map(|(name, value)| [name, value])),
+    }
+}
+
+/// Converts a script's result.
+pub(super) fn from_lua(lua: &Lua, value: &Value) -> mlua::Result<Reply> {
+    ReplyBuilder { lua, bytes_left: MEMORY_BYTES_MAX }.build(value, 0)
+}
+
+/// Tracks the reply's size: a small Lua value can refer to the same string or table many times.
+struct ReplyBuilder<'a> {
+    lua: &'a Lua,
+    bytes_left: usize,
+}
+
+impl ReplyBuilder<'_> {
+    fn charge(&mut self, bytes: usize) -> mlua::Result<()> {
+        self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or_else(|| {
+            mlua::Error::runtime(format!("the script's reply is larger than {MEMORY_BYTES_MAX} bytes"))
+        })?;
+        Ok(())
+    }
+
+    fn build(&mut self, value: &Value, depth: usize) -> mlua::Result<Reply> {
+        limits::check(self.lua)?;
+        self.charge(size_of::<Reply>())?;
+        Ok(match value {
+            Value::Boolean(true) => Reply::Integer(1),
+            Value::String(text) => {
+                let bytes = text.as_bytes();
+                self.charge(bytes.len())?;
+                Reply::Bulk(Bytes::copy_from_slice(&bytes))
+            }
+            Value::Table(_) if depth == DEPTH_MAX => {
+                return Err(mlua::Error::runtime("reached lua stack limit"));
+            }
+            Value::Table(table) => self.build_table(table, depth + 1)?,
+            other => as_number(other).map_or(Reply::Nil, |number| Reply::Integer(truncate(number))),
+        })
+    }
+
+    fn text_field(&mut self, table: &Table, name: &str) -> mlua::Result<Option<String>> {
+        let Value::String(text) = table.raw_get(name)? else { return Ok(None) };
+        let text = text.to_string_lossy();
+        self.charge(text.len())?;
+        Ok(Some(text))
+    }
+
+    fn build_table(&mut self, table: &Table, depth: usize) -> mlua::Result<Reply> {
+        if let Some(message) = self.text_field(table, "err")? {
+            return Ok(Reply::Error(message));
+        }
+        if let Some(word) = self.text_field(table, "ok")? {
+            return Ok(Reply::Word(word.into()));
+        }
+        if let Some(number) = as_number(&table.raw_get("double")?) {
+            return Ok(Reply::bulk(format_general(number, EXACT_DIGITS)));
+        }
+        if let Some(digits) = self.text_field(table, "big_number")? {
+            return Ok(Reply::bulk(digits));
+        }
+        if let Value::Table(map) = table.raw_get("map")? {
+            let entries = map.pairs::<Value, Value>().map(|entry| {
+                let (name, value) = entry?;
+                Ok((self.build(&name, depth)?, self.build(&value, depth)?))
+            });
+            return entries.collect::<mlua::Result<_>>().map(Reply::Map);
+        }
+        if let Value::Table(set) = table.raw_get("set")? {
+            let members = set.pairs::<Value, Value>().map(|entry| self.build(&entry?.0, depth));
+            return members.collect::<mlua::Result<_>>().map(Reply::Set);
+        }
+        let items = table.sequence_values::<Value>().map(|item| self.build(&item?, depth));
+        items.collect::<mlua::Result<_>>().map(Reply::Array)
+    }
+}

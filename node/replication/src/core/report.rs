@@ -1,0 +1,127 @@
+//! How far peers are behind, and which can be asked.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use sojourn_model::session::epoch::covers;
+use sojourn_model::session::{Partition, ReplicaId, VersionVector};
+
+use super::{Core, Held, Peer};
+
+/// A peer without a link for this long is known to be gone: links take some time after a start.
+const GONE_AFTER: Duration = Duration::from_secs(5);
+
+/// What is expected of a peer whose round trip has not been measured yet.
+const ROUND_TRIP_UNMEASURED: Duration = Duration::from_millis(200);
+
+/// How a peer does, as this node sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerState {
+    /// The peer.
+    pub replica: ReplicaId,
+    /// A link to it is open.
+    pub connected: bool,
+    /// The log feeds it because its buffer was full.
+    pub lagging: bool,
+    /// Entries of shared partitions that it is not known to hold. For a connected
+    /// peer: those on their way to it from here.
+    pub lag_entries: u64,
+    /// How long the oldest of them has waited, in milliseconds.
+    pub lag_ms: u64,
+    /// Bytes held in memory for it.
+    pub buffered_bytes: u64,
+    /// The last measured round trip, in microseconds.
+    pub round_trip_us: Option<u64>,
+}
+
+impl Core {
+    /// Whether a peer has said that it holds all that a vector names. Without a link that
+    /// is not known: it may have lost what it had not synced.
+    #[must_use]
+    pub fn is_known_to_hold(&self, peer: ReplicaId, partition: Partition, wanted: &VersionVector) -> bool {
+        let holds =
+            |peer: &Peer| peer.confirmed.get(&partition).is_some_and(|confirmed| covers(confirmed, wanted));
+        self.peers.get(&peer).is_some_and(|peer| peer.link.is_some() && holds(peer))
+    }
+
+    /// How long nothing was heard on the open link that has been silent for longest.
+    #[must_use]
+    pub fn silence(&self, now: Duration) -> Duration {
+        let links = self.peers.values().filter_map(|peer| peer.link.as_ref());
+        links.map(|link| now.saturating_sub(link.last_heard)).max().unwrap_or_default()
+    }
+
+    /// When a message last arrived on the open link to a peer.
+    #[must_use]
+    pub fn last_heard(&self, peer: ReplicaId) -> Option<Duration> {
+        Some(self.peers.get(&peer)?.link.as_ref()?.last_heard)
+    }
+
+    /// The expected round trip to a peer.
+    #[must_use]
+    pub fn round_trip(&self, peer: ReplicaId) -> Duration {
+        let link = self.peers.get(&peer).and_then(|peer| peer.link.as_ref());
+        link.and_then(|link| link.round_trip).unwrap_or(ROUND_TRIP_UNMEASURED)
+    }
+
+    /// The peers that are not known to be gone, each with its expected round trip.
+    #[must_use]
+    pub fn round_trips(&self, now: Duration) -> BTreeMap<ReplicaId, Duration> {
+        let round_trip = |peer: &Peer| match &peer.link {
+            Some(link) => Some(link.round_trip.unwrap_or(ROUND_TRIP_UNMEASURED)),
+            None if now.saturating_sub(peer.disconnected_since) < GONE_AFTER => Some(ROUND_TRIP_UNMEASURED),
+            None => None,
+        };
+        self.peers.iter().filter_map(|(id, peer)| Some((*id, round_trip(peer)?))).collect()
+    }
+
+    /// One report a peer, by replica id.
+    #[must_use]
+    pub fn peers(&self, now: Duration, held: &dyn Held) -> Vec<PeerState> {
+        self.peers.iter().map(|(id, peer)| peer.state(*id, now, held)).collect()
+    }
+}
+
+impl Peer {
+    fn state(&self, replica: ReplicaId, now: Duration, held: &dyn Held) -> PeerState {
+        let Some(link) = &self.link else {
+            return PeerState {
+                replica,
+                connected: false,
+                lagging: false,
+                lag_entries: self.lacks(held),
+                lag_ms: millis(now.saturating_sub(self.disconnected_since)),
+                buffered_bytes: 0,
+                round_trip_us: None,
+            };
+        };
+        let ranges: u64 = link.catch_up.values().map(|range| range.until.saturating_sub(range.after)).sum();
+        // What the log has fed is older than some of what was sent before it.
+        let on_their_way = link.in_flight.iter().chain(link.waiting.front()).map(|outbound| outbound.since);
+        let to_be_read = link.catch_up.values().map(|range| range.since);
+        let since = on_their_way.chain(link.lagging_since).chain(to_be_read).min();
+        PeerState {
+            replica,
+            connected: true,
+            lagging: link.lagging_since.is_some(),
+            lag_entries: ranges + (link.in_flight.len() + link.waiting.len()) as u64,
+            lag_ms: since.map_or(0, |since| millis(now.saturating_sub(since))),
+            buffered_bytes: link.buffered_bytes() as u64,
+            round_trip_us: link.round_trip.map(|time| u64::try_from(time.as_micros()).unwrap_or(u64::MAX)),
+        }
+    }
+
+    fn lacks(&self, held: &dyn Held) -> u64 {
+        let lacks_of = |partition| {
+            let known = self.delivered.get(partition);
+            let ours = held.vector(*partition).dots.into_iter();
+            ours.map(move |(origin, seq)| seq.saturating_sub(known.map_or(0, |known| known.get(&origin))))
+                .sum::<u64>()
+        };
+        self.shared.iter().map(lacks_of).sum()
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}

@@ -1,0 +1,156 @@
+//! Opens links. Each node dials every peer that it has no link to, because either of the two may have a new address.
+
+use std::collections::BTreeSet;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sojourn_base::env::Rng;
+use sojourn_base::security::PeerIdentity;
+use sojourn_base::transport::PeerExpectation;
+use sojourn_membership::{Node, NodeState};
+use sojourn_model::session::{Origin, ReplicaId};
+use sojourn_proto::replication::v1::replication_service_client::ReplicationServiceClient;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use super::link::LinkEnd;
+use super::{Shared, hello};
+use crate::core::{Event, GONE_AFTER, Topology};
+
+/// A link to another region that lasted this long is dialed again without backoff.
+const STABLE: Duration = Duration::from_secs(10);
+
+/// Which start of a peer a link leads to, and which of the two nodes dialed it.
+#[derive(Clone, Copy, Debug)]
+pub struct LinkOrigin {
+    /// The peer.
+    pub peer: Origin,
+    /// This node or the peer.
+    pub dialer: ReplicaId,
+}
+
+impl LinkOrigin {
+    /// Whether this new link replaces an open one. If both nodes dial concurrently, both must keep the same link: that of
+    /// the lower replica ID. Should that one be dead, it is closed for silence and the other node dials again.
+    #[must_use]
+    pub fn replaces(self, open: Self) -> bool {
+        self.peer != open.peer || self.dialer <= open.dialer
+    }
+}
+
+impl Shared {
+    /// Follows the membership: tells the core and keeps one dialler a peer.
+    pub(super) async fn follow_membership(self: Arc<Self>) {
+        let mut membership = self.membership.clone();
+        let mut dialled = BTreeSet::new();
+        loop {
+            let current = membership.borrow_and_update().clone();
+            self.handle(Event::Topology(Topology::new(self.me, &current)));
+            for node in current.nodes.values() {
+                let dial = node.replica != self.me.replica && node.state != NodeState::Removed;
+                if dial && dialled.insert(node.replica) {
+                    let shared = self.clone();
+                    self.spawn("replication.dial", shared.keep_linked(node.replica));
+                }
+            }
+            tokio::select! {
+                () = self.stopping.cancelled() => return,
+                changed = membership.changed() => if changed.is_err() { return },
+            }
+        }
+    }
+
+    /// Dials a peer until it is removed or this node stops.
+    async fn keep_linked(self: Arc<Self>, peer: ReplicaId) {
+        let (min_ms, max_ms) = (self.config.reconnect_ms_min, self.config.reconnect_ms_max);
+        let mut rng = self.env.rng.fork("replication.dial");
+        let mut wait_ms = min_ms;
+        while let Some(node) = self.member(peer) {
+            let began = self.env.clock.monotonic();
+            let end = tokio::select! {
+                () = self.stopping.cancelled() => return,
+                end = self.link_with(&node) => end,
+            };
+            // Neighbors that stay unlinked for `GONE_AFTER` each continue alone, so one broken connection must not cost
+            // the backoff of an earlier outage.
+            let is_neighbor = self.member(self.me.replica).is_some_and(|own| own.region == node.region);
+            let stable = if is_neighbor { GONE_AFTER } else { STABLE };
+            if self.env.clock.monotonic().saturating_sub(began) >= stable {
+                wait_ms = min_ms;
+            }
+            sojourn_base::debug!(peer = %peer, reason = %end, wait_ms, "no replication link to peer; will retry");
+            // Half to all of the wait, so that nodes do not come back all at once.
+            let jittered = rng.random_range(wait_ms / 2..=wait_ms);
+            tokio::select! {
+                () = self.stopping.cancelled() => return,
+                () = tokio::time::sleep(Duration::from_millis(jittered)) => {}
+            }
+            wait_ms = (wait_ms * 2).min(max_ms);
+        }
+    }
+
+    /// A node that is not removed.
+    pub(crate) fn member(&self, peer: ReplicaId) -> Option<Node> {
+        let membership = self.membership.borrow();
+        membership.nodes.get(&peer).filter(|node| node.state != NodeState::Removed).cloned()
+    }
+
+    /// A client for a node's replication service; connects on first use.
+    pub(crate) fn client(&self, node: &Node) -> ReplicationServiceClient<Channel> {
+        let channel = self.channels.channel(&node.address, expectation(node));
+        ReplicationServiceClient::new(channel).max_decoding_message_size(self.message_bytes_max())
+    }
+
+    /// Runs a link until it ends, or waits for the end of the one that the peer has dialed.
+    async fn link_with(self: &Arc<Self>, node: &Node) -> LinkEnd {
+        let accepted = self.state.lock().links.get(&node.replica).map(|link| link.closed.clone());
+        match accepted {
+            Some(closed) => closed.cancelled().await,
+            None => return self.dial(node).await,
+        }
+        LinkEnd::Closed
+    }
+
+    async fn dial(self: &Arc<Self>, node: &Node) -> LinkEnd {
+        let (mut new, frames) = self.new_link(node.replica, self.me.replica);
+        let mut client = self.client(node);
+        let opened = self.in_time(async {
+            let mut inbound = client.link(frames).await?.into_inner();
+            let first = inbound.message().await?;
+            Ok((inbound, first))
+        });
+        let (inbound, first) = match opened.await {
+            Ok(opened) => opened,
+            Err(status) => {
+                if status.code() == Code::DeadlineExceeded {
+                    self.forget_connection(node);
+                }
+                return status.into();
+            }
+        };
+        let identity = PeerIdentity::Node { name: node.name.clone(), region: node.region.clone() };
+        let membership = self.membership.borrow().clone();
+        new.features = hello::Features::of(first.as_ref());
+        match hello::check_hello(&membership, self.me.replica, first, &identity) {
+            Ok(peer) if peer.replica == node.replica => self.run_link(peer, new, inbound).await,
+            Ok(_) => Status::from(hello::Refusal::Certificate(node.replica)).into(),
+            Err(refusal) => Status::from(refusal).into(),
+        }
+    }
+
+    /// Bounds connecting and the first answer.
+    pub(super) async fn in_time<T>(
+        &self,
+        work: impl Future<Output = Result<T, Status>>,
+    ) -> Result<T, Status> {
+        let timeout_ms = self.config.connect_timeout_ms;
+        tokio::time::timeout(Duration::from_millis(timeout_ms), work)
+            .await
+            .unwrap_or_else(|_| Err(Status::deadline_exceeded(format!("no response within {timeout_ms} ms"))))
+    }
+}
+
+pub(super) fn expectation(node: &Node) -> PeerExpectation {
+    PeerExpectation::Node { name: node.name.clone(), region: node.region.clone() }
+}

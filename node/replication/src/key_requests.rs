@@ -1,0 +1,98 @@
+//! Carries requests about Redis keys to the node that owns their partition.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::{BoxStream, FuturesUnordered, StreamExt};
+use sojourn_model::session::ReplicaId;
+use sojourn_proto::replication::v1 as pb;
+use sojourn_proto::replication::v1::replication_service_client::ReplicationServiceClient;
+use tokio::sync::mpsc;
+use tonic::transport::Channel;
+use tonic::{Response, Status, Streaming};
+
+use super::driver::{Replication, Shared};
+use super::forward::ForwardError;
+use super::lane::{Batches, Method};
+
+/// Runs the requests that other nodes send to the owner.
+pub trait KeyHandler: Send + Sync + 'static {
+    fn handle(self: Arc<Self>, request: pb::KeyRequest) -> BoxFuture<'static, pb::KeyResponse>;
+}
+
+pub(super) struct KeysMethod;
+
+impl Method for KeysMethod {
+    type Request = pb::KeyRequest;
+    type Response = pb::KeyResponse;
+    type Responses = pb::KeyResponses;
+
+    fn set_id(request: &mut pb::KeyRequest, id: u64) {
+        request.id = id;
+    }
+
+    fn split(message: pb::KeyResponses) -> impl Iterator<Item = (u64, pb::KeyResponse)> {
+        message.responses.into_iter().map(|response| (response.id, response))
+    }
+
+    fn open(
+        mut client: ReplicationServiceClient<Channel>,
+        queue: mpsc::UnboundedReceiver<pb::KeyRequest>,
+    ) -> BoxFuture<'static, Result<Response<Streaming<pb::KeyResponses>>, Status>> {
+        let messages = Batches { queue, message: |requests| pb::KeyRequests { requests } };
+        Box::pin(async move { client.keys(messages).await })
+    }
+}
+
+impl Replication {
+    /// Sends a request to another node, which does not forward it again.
+    pub async fn send_key_request(
+        &self,
+        to: ReplicaId,
+        request: pb::KeyRequest,
+        timeout: Duration,
+    ) -> Result<pb::KeyResponse, ForwardError> {
+        self.shared.key_lanes.send(&self.shared, to, request, timeout).await
+    }
+
+    /// Sets the handler of incoming requests. Replication does not keep it alive.
+    pub fn set_key_handler(&self, handler: &Arc<impl KeyHandler>) {
+        let handler: Arc<dyn KeyHandler> = handler.clone();
+        self.shared.key_handler.get_or_init(|| Arc::downgrade(&handler));
+    }
+}
+
+impl Shared {
+    /// The responses to a stream of requests. When this node stops, the stream ends after the responses to all requests
+    /// that it took, so the sender knows that the others did not run.
+    pub(super) fn serve_keys(
+        &self,
+        mut messages: Streaming<pb::KeyRequests>,
+    ) -> Result<BoxStream<'static, Result<pb::KeyResponses, Status>>, Status> {
+        let handler = self.key_handler.get().and_then(std::sync::Weak::upgrade);
+        let handler = handler.ok_or_else(|| Status::unavailable("this node is starting or shutting down"))?;
+        // The sender's `replication.forward_bytes_max` bounds what is in flight.
+        let (responses, queue) = mpsc::unbounded_channel();
+        let stopping = self.stopping.child_token();
+        self.spawn("replication.keys", async move {
+            let mut running = FuturesUnordered::new();
+            let mut is_open = true;
+            while is_open || !running.is_empty() {
+                tokio::select! {
+                    biased;
+                    // A request runs to its end even if the sender has gone, so that it releases its locks.
+                    Some(response) = running.next() => drop(responses.send(response)),
+                    () = stopping.cancelled(), if is_open => is_open = false,
+                    message = messages.message(), if is_open => match message {
+                        Ok(Some(message)) => {
+                            running.extend(message.requests.into_iter().map(|it| handler.clone().handle(it)));
+                        }
+                        Ok(None) | Err(_) => is_open = false,
+                    },
+                }
+            }
+        });
+        Ok(Batches { queue, message: |responses| Ok(pb::KeyResponses { responses }) }.boxed())
+    }
+}

@@ -1,0 +1,189 @@
+//! PURE. Finds the records in which two replicas differ, with messages in proportion to the difference.
+//!
+//! This is a rateless invertible Bloom lookup table (Yang, Gilad and Alizadeh, SIGCOMM 2024). Each record is XORed into
+//! the first symbol and into ever fewer of the later ones. When two sketches are XORed, equal records cancel. A prefix of
+//! about 1.4 symbols per remaining item then yields all of them; a changed record is two items.
+
+use std::collections::BTreeSet;
+
+use bytes::{Buf, BufMut, Bytes};
+use sojourn_model::session::Key;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+pub(super) const SYMBOL_BYTES: usize = 32;
+
+/// Enough for one changed record in most cases.
+pub(super) const SYMBOLS_MIN: usize = 8;
+
+/// 2 MiB, which finds about 23,000 changed records. Beyond that the whole partition is sent.
+const SYMBOLS_MAX: usize = 1 << 16;
+
+/// The XOR of some items. An item is a key and a hash of its record.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+struct Symbol {
+    key: u128,
+    record_hash: u64,
+    /// A hash of the other two. It matches them only if the symbol holds exactly one item.
+    check: u64,
+}
+
+impl Symbol {
+    fn of(key: u128, record_hash: u64) -> Self {
+        Self { key, record_hash, check: xxh3_64_with_seed(&key.to_be_bytes(), record_hash) }
+    }
+
+    fn is_single(self) -> bool {
+        self != Self::default() && self == Self::of(self.key, self.record_hash)
+    }
+
+    fn toggle(&mut self, other: Self) {
+        self.key ^= other.key;
+        self.record_hash ^= other.record_hash;
+        self.check ^= other.check;
+    }
+
+    /// The symbols that an item is in, ascending: symbol `i` with probability `1 / (1 + i / 2)`.
+    fn indexes(self) -> impl Iterator<Item = usize> {
+        let mut random = self.check;
+        std::iter::successors(Some(0_usize), move |index| {
+            random = xxh3_64(&random.to_le_bytes());
+            // IEEE 754 defines these operations exactly, so all nodes compute the same indexes.
+            let stretch = (1_u64 << 32) as f64 / (random as f64 + 1.0).sqrt() - 1.0;
+            index.checked_add((((*index as f64 + 1.5) * stretch).ceil() as usize).max(1))
+        })
+    }
+}
+
+/// The first symbols of a partition's records.
+pub(super) struct Sketch {
+    /// Differs for each transfer, so that two states cannot hide behind the same hash twice.
+    seed: u64,
+    symbols: Vec<Symbol>,
+}
+
+impl Sketch {
+    /// For a receiver with this many records. If more differ than that many symbols can find, sending all is as cheap.
+    pub(super) fn new(seed: u64, records: u64) -> Self {
+        let len = usize::try_from(records).unwrap_or(usize::MAX).clamp(SYMBOLS_MIN, SYMBOLS_MAX);
+        Self { seed, symbols: vec![Symbol::default(); len] }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.symbols.len()
+    }
+
+    pub(super) fn add(&mut self, key: Key, record: &[u8]) {
+        let item = Symbol::of(u128::from_be_bytes(key.0), xxh3_64_with_seed(record, self.seed));
+        let len = self.len();
+        item.indexes().take_while(|index| *index < len).for_each(|index| self.symbols[index].toggle(item));
+    }
+
+    /// Encodes up to `count` symbols from `first` on.
+    pub(super) fn encode(&self, first: usize, count: usize) -> Bytes {
+        let mut out = Vec::new();
+        for symbol in self.symbols.iter().skip(first).take(count) {
+            out.put_u128(symbol.key);
+            out.put_u64(symbol.record_hash);
+            out.put_u64(symbol.check);
+        }
+        out.into()
+    }
+
+    /// XORs another sketch's encoded symbols into those from `first` on. Returns how many they are; none if there are no
+    /// whole symbols or too many.
+    pub(super) fn subtract(&mut self, first: usize, mut encoded: &[u8]) -> Option<usize> {
+        let count = encoded.len() / SYMBOL_BYTES;
+        if count == 0 || !encoded.len().is_multiple_of(SYMBOL_BYTES) {
+            return None;
+        }
+        for symbol in self.symbols.get_mut(first..first.checked_add(count)?)? {
+            symbol.toggle(Symbol {
+                key: encoded.get_u128(),
+                record_hash: encoded.get_u64(),
+                check: encoded.get_u64(),
+            });
+        }
+        Some(count)
+    }
+
+    /// The keys of the items that remain after [`Self::subtract`]; none if the first `count` symbols do not suffice.
+    pub(super) fn differences(&self, count: usize) -> Option<BTreeSet<Key>> {
+        let mut symbols = self.symbols.get(..count)?.to_vec();
+        let mut candidates: Vec<usize> = (0..count).collect();
+        let mut keys = BTreeSet::new();
+        // Each item empties a symbol, so only invented symbols could need more steps.
+        let mut items_left = count;
+        while let Some(candidate) = candidates.pop() {
+            let item = symbols[candidate];
+            if !item.is_single() {
+                continue;
+            }
+            items_left = items_left.checked_sub(1)?;
+            keys.insert(Key(item.key.to_be_bytes()));
+            for index in item.indexes().take_while(|index| *index < count) {
+                symbols[index].toggle(item);
+                candidates.push(index);
+            }
+        }
+        symbols.iter().all(|symbol| *symbol == Symbol::default()).then_some(keys)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn key(number: u32) -> Key {
+        Key(u128::from(number).to_be_bytes())
+    }
+
+    /// Records 0 to 2,999. The first `changed` differ, and each side has `own` more that the other lacks.
+    fn subtracted(seed: u64, changed: u32, own: u32) -> Sketch {
+        let mut ours = Sketch::new(seed, 3_000);
+        let mut theirs = Sketch::new(seed, 3_000);
+        for number in 0..3_000 {
+            ours.add(key(number), b"record");
+            theirs.add(key(number), if number < changed { b"changed" } else { b"record" });
+        }
+        for number in 0..own {
+            ours.add(key(10_000 + number), b"record");
+            theirs.add(key(20_000 + number), b"record");
+        }
+        assert_eq!(ours.subtract(0, &theirs.encode(0, usize::MAX)), Some(3_000));
+        ours
+    }
+
+    #[test]
+    fn a_large_difference_takes_less_than_two_symbols_per_item() {
+        for seed in 0..5 {
+            assert_eq!(subtracted(seed, 500, 0).differences(1_700).map(|keys| keys.len()), Some(500));
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(24))]
+        #[test]
+        fn any_prefix_gives_exactly_the_difference_or_nothing(seed: u64, changed in 0..40_u32, own in 0..10_u32) {
+            let sketch = subtracted(seed, changed, own);
+            let own_keys = (0..own).flat_map(|number| [10_000 + number, 20_000 + number]);
+            let expected: BTreeSet<Key> = (0..changed).chain(own_keys).map(key).collect();
+            for count in [1, 8, 32, 128] {
+                prop_assert!(sketch.differences(count).is_none_or(|keys| keys == expected));
+            }
+            prop_assert_eq!(sketch.differences(3_000), Some(expected));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn arbitrary_symbols_never_panic(first in 0..20_usize, symbols: Vec<[u8; SYMBOL_BYTES]>, rest in 0..2_usize) {
+            let mut sketch = Sketch::new(1, 16);
+            let bytes = [symbols.concat(), vec![0; rest]].concat();
+            if let Some(count) = sketch.subtract(first, &bytes) {
+                sketch.differences(first + count);
+            }
+        }
+    }
+}

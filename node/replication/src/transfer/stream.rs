@@ -1,0 +1,91 @@
+//! Both ends of a transfer as gRPC streams.
+
+use std::time::Duration;
+
+use futures::stream::{Stream, StreamExt};
+use sojourn_base::env::Rng;
+use sojourn_model::session::{Dot, Partition, ReplicaId};
+use sojourn_proto::replication::v1 as pb;
+use tonic::{Status, Streaming};
+
+use super::{TransferIn, TransferOut};
+use crate::driver::Shared;
+use crate::fetch::FetchError;
+
+impl Shared {
+    /// Merges a peer's records of a partition, and returns the entries that came with them.
+    pub(crate) async fn transfer(
+        &self,
+        from: ReplicaId,
+        partition: Partition,
+    ) -> Result<Vec<(Partition, Dot)>, FetchError> {
+        let node = self.member(from).ok_or(FetchError::Unknown(from))?;
+        let mut client = self.client(&node);
+        let stall_ms = self.config.transfer_stall_ms;
+        let stall = Duration::from_millis(stall_ms);
+        let slow = |_| FetchError::Slow(stall_ms);
+        let mut incoming = TransferIn::new(&*self.replica, partition);
+        let first = match self.supports_recovery(from) {
+            true => incoming.sketch(self.env.rng.with(|rng| rng.random())).await?,
+            false => None,
+        };
+        let (requests, queue) = futures::channel::mpsc::unbounded();
+        let send = |request: pb::ReconcileRequest| {
+            self.sent.add_repair(&request);
+            // If the stream has ended, reading the next chunk reports why.
+            let _ = requests.unbounded_send(request);
+        };
+        let caller = Some(self.caller());
+        let opened = match first {
+            Some(first) => {
+                send(pb::ReconcileRequest { caller, ..first });
+                tokio::time::timeout(stall, client.reconcile(queue)).await
+            }
+            None => {
+                let request = pb::TransferRequest { caller, partition: partition.0.into() };
+                tokio::time::timeout(stall, client.transfer(request)).await
+            }
+        };
+        let mut chunks = opened.map_err(slow)??.into_inner();
+        loop {
+            let chunk = tokio::time::timeout(stall, chunks.message()).await.map_err(slow)??;
+            let chunk = chunk.ok_or(FetchError::Incomplete)?;
+            incoming.respond_to(&chunk).into_iter().for_each(send);
+            if let Some(brought) = incoming.take(chunk).await? {
+                sojourn_base::debug!(peer = %from, partition = partition.0, "received a partition");
+                return Ok(brought);
+            }
+        }
+    }
+
+    /// The chunks of a transfer, at the pace of the receiver. `requests` are its further messages, if it reconciles.
+    pub(crate) fn transfer_out(
+        &self,
+        outgoing: TransferOut,
+        requests: Option<Streaming<pb::ReconcileRequest>>,
+    ) -> impl Stream<Item = Result<pb::TransferChunk, Status>> + Send + 'static + use<> {
+        let stall = Duration::from_millis(self.config.transfer_stall_ms);
+        let chunks = futures::stream::try_unfold(
+            (outgoing, requests),
+            move |(mut outgoing, mut requests)| async move {
+                if let Some(requests) = requests.as_mut().filter(|_| outgoing.awaits_symbols()) {
+                    let request = tokio::time::timeout(stall, requests.message()).await;
+                    let request = request.map_err(|_| {
+                        Status::deadline_exceeded(
+                            "the requested reconciliation symbols did not arrive in time",
+                        )
+                    })??;
+                    outgoing
+                        .take(&request.unwrap_or_default())
+                        .map_err(|it| Status::invalid_argument(it.to_string()))?;
+                }
+                let chunk = outgoing.next().await.map_err(|error| Status::unavailable(error.to_string()))?;
+                Ok(chunk.map(|chunk| (chunk, (outgoing, requests))))
+            },
+        );
+        let sent = self.sent.clone();
+        chunks.inspect(move |chunk: &Result<pb::TransferChunk, Status>| {
+            chunk.iter().for_each(|it| sent.add_repair(it))
+        })
+    }
+}

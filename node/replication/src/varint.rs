@@ -1,0 +1,63 @@
+//! Bounded reading of what peers send. Numbers are variable-length integers.
+
+use bytes::{Buf, Bytes};
+use sojourn_model::session::varint::take;
+
+pub(super) use sojourn_model::session::varint::{VarintError as ReadError, put};
+
+/// Maps small integers of either sign to small unsigned ones.
+pub(super) fn zigzag(value: i64) -> u64 {
+    ((value << 1) ^ (value >> 63)) as u64
+}
+
+/// The inverse of [`zigzag`].
+pub(super) fn unzigzag(value: u64) -> i64 {
+    ((value >> 1) as i64) ^ -((value & 1) as i64)
+}
+
+/// Reads from the front of shared bytes; what it hands out are slices of them.
+pub(super) struct Reader {
+    bytes: Bytes,
+}
+
+impl Reader {
+    pub(super) fn new(bytes: Bytes) -> Self {
+        Self { bytes }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    pub(super) fn remaining(&self) -> usize {
+        self.bytes.len()
+    }
+
+    pub(super) fn byte(&mut self) -> Result<u8, ReadError> {
+        Ok(self.take(1)?[0])
+    }
+
+    pub(super) fn take(&mut self, length: usize) -> Result<Bytes, ReadError> {
+        if length > self.bytes.len() {
+            return Err(ReadError::Short);
+        }
+        Ok(self.bytes.split_to(length))
+    }
+
+    pub(super) fn rest(&mut self) -> Bytes {
+        std::mem::take(&mut self.bytes)
+    }
+
+    pub(super) fn varint(&mut self) -> Result<u64, ReadError> {
+        let mut rest = &self.bytes[..];
+        let value = take(&mut rest)?;
+        let read = self.bytes.len() - rest.len();
+        self.bytes.advance(read);
+        Ok(value)
+    }
+
+    /// A varint that must fit a narrower type.
+    pub(super) fn number<T: TryFrom<u64>>(&mut self) -> Result<T, ReadError> {
+        T::try_from(self.varint()?).map_err(|_| ReadError::TooBig)
+    }
+}

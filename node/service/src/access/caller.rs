@@ -1,0 +1,174 @@
+//! One client's view of the grants and limits.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use sojourn_base::status::{Failure, Reason};
+
+use super::grants::Quota;
+use super::methods::audited;
+use super::usage::Usage;
+use super::{Access, Counted, DONE, Grants, Role, printable};
+use crate::audit::Entry;
+
+/// The sender of a request.
+#[derive(Clone)]
+pub struct Caller {
+    pub(super) access: Arc<Access>,
+    /// None: a node, or this process itself.
+    pub(super) client: Option<Arc<str>>,
+    pub(super) usage: Option<Arc<Usage>>,
+}
+
+impl Caller {
+    /// The client's name; `None` for a node.
+    #[must_use]
+    pub fn name(&self) -> Option<&str> {
+        self.client.as_deref()
+    }
+
+    /// Checks the client's grant for the namespace, and its rate limit.
+    ///
+    /// # Errors
+    /// The grant is missing, or the rate limit is exceeded.
+    pub fn admit(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
+        let Some((client, grants)) = self.judged() else { return Ok(()) };
+        self.check_grant(client, &grants, method, role, namespace)?;
+        self.check_rate(client, &grants)
+    }
+
+    /// Counts a request that needs no role against the rate limit.
+    pub fn throttle(&self) -> Result<(), Failure> {
+        self.judged().map_or(Ok(()), |(client, grants)| self.check_rate(client, &grants))
+    }
+
+    fn check_rate(&self, client: &str, grants: &Grants) -> Result<(), Failure> {
+        let (Some(usage), Some(most)) = (&self.usage, grants.calls_per_second_max(client)) else {
+            return Ok(());
+        };
+        usage.requests.try_acquire(self.access.clock.monotonic(), most, 1).map_err(|wait| {
+            let message =
+                format!("{client} exceeded its rate limit of {most} requests per second on this node");
+            Failure::new(Reason::TooManyCalls, message).with("limit", most).retry_after(wait)
+        })
+    }
+
+    /// Counts the commands that a script has run against the rate limit. Rejecting one would break the script halfway.
+    pub fn debit(&self, requests: u64) {
+        let limit = self.judged().and_then(|(client, grants)| grants.calls_per_second_max(client));
+        if let (Some(usage), Some(most)) = (&self.usage, limit) {
+            usage.requests.debit(self.access.clock.monotonic(), most, requests);
+        }
+    }
+
+    /// Whether the client has a role in a namespace. Nothing is counted or audited.
+    pub fn has_role(&self, role: Role, namespace: &str) -> bool {
+        self.judged().is_none_or(|(client, grants)| grants.allows(client, role, Some(namespace)))
+    }
+
+    /// The namespaces in which the client has a role, and whether those are all: a pattern cannot be listed.
+    pub fn namespaces(&self, role: Role) -> (BTreeSet<String>, bool) {
+        self.judged().map_or((BTreeSet::new(), false), |(client, grants)| grants.namespaces(client, role))
+    }
+
+    /// Completes with the denial once the client no longer has a role.
+    pub(crate) async fn until_denied(&self, method: &str, role: Role, namespace: &str) -> Failure {
+        self.access.until(|| self.require(method, role, namespace).err()).await
+    }
+
+    /// Counts a connection to the Redis port. Fails at the client's limit.
+    pub fn connect(&self) -> Result<Option<Counted>, Failure> {
+        let Some(((client, grants), usage)) = self.judged().zip(self.usage.as_ref()) else { return Ok(None) };
+        // Connections are counted without a limit too, because a reload may set one.
+        let most = grants.connections_max(client).unwrap_or(u32::MAX);
+        usage.redis_connections.add(most).map(Some).ok_or_else(|| {
+            let message = format!("{client} has reached its limit of {most} Redis connections to this node");
+            Failure::new(Reason::TooManyCalls, message)
+        })
+    }
+
+    /// Checks a grant without counting a request against the rate limit.
+    pub fn require(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
+        let Some((client, grants)) = self.judged() else { return Ok(()) };
+        self.check_grant(client, &grants, method, role, namespace)
+    }
+
+    fn check_grant(
+        &self,
+        client: &str,
+        grants: &Grants,
+        method: &str,
+        role: Role,
+        namespace: &str,
+    ) -> Result<(), Failure> {
+        if grants.allows(client, role, Some(namespace)) {
+            return Ok(());
+        }
+        Err(self.access.refused(client, method, role, Some(namespace)))
+    }
+
+    /// Counts a waiting request against the client's concurrency limit, if it has one.
+    pub(crate) fn enter(&self) -> Result<Option<Counted>, Failure> {
+        let Some((client, grants)) = self.judged() else { return Ok(None) };
+        let Some((usage, most)) = self.usage.as_ref().zip(grants.calls_under_way_max(client)) else {
+            return Ok(None);
+        };
+        usage.in_flight.add(most).map(Some).ok_or_else(|| {
+            let message = format!("{client} has reached its limit of {most} in-flight requests on this node");
+            Failure::new(Reason::TooManyCalls, message).with("limit", most)
+        })
+    }
+
+    /// Checks the namespace's quota for a new session. `held` returns its sessions and bytes at this node.
+    ///
+    /// # Errors
+    /// The namespace is full.
+    pub fn admit_session(&self, namespace: &str, held: impl FnOnce() -> (u64, u64)) -> Result<(), Failure> {
+        let Some((client, grants)) = self.judged() else { return Ok(()) };
+        let Some(Quota { sessions_max, bytes_max, .. }) = grants.quota(namespace) else { return Ok(()) };
+        let (sessions, bytes) = held();
+        let full = [("sessions", sessions, sessions_max), ("bytes", bytes, bytes_max)];
+        let full = full.into_iter().find(|(_, held, most)| most.is_some_and(|most| *held >= most));
+        let Some((what, held, Some(most))) = full else { return Ok(()) };
+        let namespace = printable(namespace);
+        let message = format!(
+            "namespace {namespace} has reached its quota on this node: it has {held} {what}, and the limit \
+             is {most}"
+        );
+        let failure = Failure::new(Reason::NamespaceFull, message).with("limit", most).with("actual", held);
+        self.access.record_denial(client, "Create", namespace, failure.reason().as_str());
+        Err(failure)
+    }
+
+    /// Starts a request's audit line, for [`Self::ended`]; `None` if the request is not audited.
+    ///
+    /// # Errors
+    /// The request is audited, and the log cannot be written.
+    pub fn begin(&self, method: &str, namespace: &str) -> Result<Option<Entry>, Failure> {
+        let (Some(audit), Some(method)) = (&self.access.audit, audited(method)) else { return Ok(None) };
+        audit.admit()?;
+        let client = self.client.as_deref().unwrap_or_default().to_owned();
+        let (method, namespace) = (method.to_owned(), printable(namespace).to_owned());
+        Ok(Some(Entry { client, method, namespace, ..Entry::default() }))
+    }
+
+    /// Writes a completed request's audit line; `failed` is its error reason.
+    pub fn ended(&self, entry: Option<Entry>, failed: Option<&str>) {
+        if let Some(entry) = entry {
+            self.access.record(Entry { outcome: failed.unwrap_or(DONE).to_owned(), ..entry });
+        }
+    }
+
+    /// Whether lists may show a namespace to the client.
+    #[must_use]
+    pub fn sees(&self, namespace: &str) -> bool {
+        self.judged().is_none_or(|(client, grants)| grants.sees(client, namespace))
+    }
+
+    /// The client and the grants that apply to it; `None` if it is unrestricted.
+    fn judged(&self) -> Option<(&str, Arc<Grants>)> {
+        let client = self.client.as_deref().filter(|_| self.access.has_grants.load(Ordering::Acquire))?;
+        Some((client, self.access.grants.read().clone()?))
+    }
+}

@@ -1,0 +1,131 @@
+//! The tamper-evident audit log: who did what to which session, one line each.
+
+mod chain;
+mod file;
+mod verify;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use sojourn_base::env::{Clock, Environment};
+use sojourn_base::status::{Failure, Reason};
+use tokio::sync::mpsc;
+
+pub use chain::Entry;
+pub use sojourn_config::{AuditConfig, OnFailure};
+pub use verify::{Verified, VerifyError, verify};
+
+use self::chain::Chain;
+use self::file::LogFile;
+
+/// Lines that wait for the disk. Beyond that they are lost, and counted.
+const WAITING_MAX: usize = 1 << 16;
+/// Lines that are written in one go.
+const LINES_AT_ONCE: usize = 1_024;
+/// How long the disk is left alone after it has refused a write.
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// See the module.
+pub struct Audit {
+    lines: mpsc::Sender<Entry>,
+    state: Arc<State>,
+    on_failure: OnFailure,
+    clock: Arc<dyn Clock>,
+}
+
+#[derive(Default)]
+struct State {
+    has_failed: AtomicBool,
+    lost: AtomicU64,
+    omitted_denials: AtomicU64,
+}
+
+impl Audit {
+    /// Opens the log and goes on from its last line. `key` makes its seals, `node` stands in each line.
+    ///
+    /// # Errors
+    /// The file cannot be read or written, or its last line was not written with this key.
+    pub fn open(
+        config: &AuditConfig,
+        key: [u8; 32],
+        node: &str,
+        env: &Environment,
+    ) -> Result<Arc<Self>, String> {
+        let file = LogFile::open(config, Chain::new(key, node))?;
+        let (lines, waiting) = mpsc::channel(WAITING_MAX);
+        let state = Arc::new(State { lost: u64::from(file.has_lost_line).into(), ..State::default() });
+        let (told, clock) = (state.clone(), env.clock.clone());
+        env.spawn.blocking(Box::new(move || write(waiting, file, &told, &*clock)));
+        Ok(Arc::new(Self { lines, state, on_failure: config.on_failure, clock: env.clock.clone() }))
+    }
+
+    /// Whether a call may be made that is to be in the log.
+    ///
+    /// # Errors
+    /// The log cannot be written, and such calls are refused then.
+    pub fn admit(&self) -> Result<(), Failure> {
+        if self.on_failure == OnFailure::Refuse && self.state.has_failed.load(Ordering::Relaxed) {
+            let message =
+                "the request was rejected because this node cannot write its audit log (audit.on_failure)";
+            return Err(Failure::new(Reason::AuditFailed, message));
+        }
+        Ok(())
+    }
+
+    /// Counts a denied request that gets no line of its own. The next line reports it.
+    pub fn omit_denial(&self) {
+        self.state.omitted_denials.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Writes a line soon.
+    pub fn record(&self, entry: Entry) {
+        let omitted_denials = self.state.omitted_denials.swap(0, Ordering::Relaxed);
+        let entry = Entry { at_ms: self.clock.wall_ms(), omitted_denials, ..entry };
+        if self.lines.try_send(entry).is_err() {
+            self.state.lost.fetch_add(1, Ordering::Relaxed);
+            self.state.has_failed.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for Audit {
+    fn drop(&mut self) {
+        if self.state.omitted_denials.load(Ordering::Relaxed) > 0 {
+            self.record(Entry::default());
+        }
+    }
+}
+
+/// Writes lines until nobody can make any.
+fn write(mut waiting: mpsc::Receiver<Entry>, mut file: LogFile, state: &State, clock: &dyn Clock) {
+    let mut entries = Vec::new();
+    while let Some(first) = waiting.blocking_recv() {
+        entries.push(first);
+        while entries.len() < LINES_AT_ONCE
+            && let Ok(next) = waiting.try_recv()
+        {
+            entries.push(next);
+        }
+        let lost = state.lost.swap(0, Ordering::Relaxed);
+        if lost > 0 {
+            entries.push(Entry { at_ms: clock.wall_ms(), lost, ..Entry::default() });
+        }
+        while let Err(error) = file.append(&entries) {
+            if !state.has_failed.swap(true, Ordering::Relaxed) {
+                sojourn_base::error!(%error, "cannot write the audit log");
+            }
+            if waiting.is_closed() {
+                return;
+            }
+            std::thread::sleep(PAUSE);
+        }
+        entries.clear();
+        if state.has_failed.swap(false, Ordering::Relaxed) {
+            sojourn_base::info!("the audit log is writable again");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,76 @@
+//! Checks of the names that callers give.
+
+use sojourn_base::security::identity::valid_name;
+use sojourn_base::status::Failure;
+
+/// Longest name of a principal, in bytes: as long as a login may be by default (`session.auth_bytes_max`).
+const PRINCIPAL_BYTES_MAX: usize = 4_096;
+
+/// Longest idempotency key, in bytes.
+const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64;
+
+const NAME_ALLOWED: &str = "1 to 64 characters from [a-z0-9_.-]";
+
+/// Checks a namespace.
+///
+/// # Errors
+/// It is not as allowed.
+pub fn check_namespace(namespace: &str) -> Result<(), Failure> {
+    if valid_name(namespace) { Ok(()) } else { Err(Failure::field("namespace", NAME_ALLOWED)) }
+}
+
+/// Checks the principal that a call is about.
+///
+/// # Errors
+/// It is not as allowed.
+pub fn check_principal(principal: &str) -> Result<(), Failure> {
+    if (1..=PRINCIPAL_BYTES_MAX).contains(&principal.len()) {
+        return Ok(());
+    }
+    Err(Failure::field("principal", "1 to 4096 bytes long").with("actual", principal.len()))
+}
+
+/// Checks the reason of a revocation.
+///
+/// # Errors
+/// It is not as allowed.
+pub fn check_reason(reason: &str) -> Result<(), Failure> {
+    if valid_name(reason) { Ok(()) } else { Err(Failure::field("reason", NAME_ALLOWED)) }
+}
+
+/// Checks an idempotency key.
+pub(super) fn check_idempotency_key(key: &[u8]) -> Result<(), Failure> {
+    if key.len() <= IDEMPOTENCY_KEY_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Failure::field("options.idempotency_key", "at most 64 bytes long").with("actual", key.len()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn whoever_can_log_in_can_be_named() {
+        let longest = sojourn_model::session::SessionLimits::default().auth_bytes_max;
+        assert!(check_principal(&"x".repeat(longest)).is_ok());
+        for wrong in ["", &"x".repeat(longest + 1)] {
+            let error = check_principal(wrong).unwrap_err().into_error();
+            assert_eq!(
+                (error.reason.as_str(), error.metadata["field"].as_str()),
+                ("INVALID_FIELD", "principal")
+            );
+        }
+    }
+
+    #[test]
+    fn namespaces_reasons_and_idempotency_keys_are_checked() {
+        assert!(check_namespace("shop.eu_1-a").is_ok() && check_reason("logout").is_ok());
+        for bad in ["", "Shop", "a b", &"a".repeat(65)] {
+            assert_eq!(check_namespace(bad).unwrap_err().into_error().metadata["field"], "namespace");
+            assert_eq!(check_reason(bad).unwrap_err().into_error().metadata["field"], "reason");
+        }
+        assert!(check_idempotency_key(&[0; 64]).is_ok());
+        assert!(check_idempotency_key(&[0; 65]).is_err());
+    }
+}

@@ -1,0 +1,170 @@
+//! Commits one command at this replica, then waits for the fsync and the confirmations that its options require.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use sojourn_base::status::Failure;
+use sojourn_base::telemetry::traces;
+use sojourn_model::command::Command;
+use sojourn_model::session::{SessionLimits, SessionView};
+use sojourn_model::step::StepError;
+use sojourn_replication::Consistency;
+use sojourn_storage::engine::{Committed, Durability, EngineError, ExecuteOptions};
+
+use super::checks::check_idempotency_key;
+use super::{Attempt, Coordinator, Deadline, Denial, Progress, Stop, Target, Wait, WriteOptions};
+
+/// How a write is to be made and kept.
+#[derive(Clone, Default)]
+pub struct Terms {
+    /// What the caller says, or the policy.
+    pub(crate) options: WriteOptions,
+    /// What the session may hold; none: by the node's configuration.
+    pub limits: Option<Arc<SessionLimits>>,
+    /// A receipt is given: other replicas are asked to confirm the write.
+    pub(crate) receipt: bool,
+    /// See [`ExecuteOptions::is_new_key`].
+    pub(crate) is_new_key: bool,
+}
+
+impl Terms {
+    /// How the engine is to carry the write out.
+    pub(super) fn execute_options(&self, target: Target) -> ExecuteOptions {
+        let WriteOptions { consistency, durability, idempotency_key, .. } = &self.options;
+        ExecuteOptions {
+            durability: durability.unwrap_or_default(),
+            idempotency_key: Some(idempotency_key.clone()).filter(|key| !key.is_empty()),
+            ack: self.receipt || consistency.unwrap_or_default() != Consistency::LocalOne,
+            shown: target.shown,
+            limits: self.limits.clone(),
+            trace: traces::current(),
+            is_new_key: self.is_new_key,
+        }
+    }
+}
+
+/// A command that the engine could not commit from memory.
+pub struct Commit {
+    target: Target,
+    command: Command,
+    options: ExecuteOptions,
+    causal_token: Bytes,
+}
+
+/// A write that other replicas must confirm.
+pub struct Confirmation {
+    pub(super) target: Target,
+    pub(super) committed: Committed,
+    pub(super) level: Consistency,
+}
+
+impl Coordinator {
+    /// Drives a write that needs no validity check: of a principal, a policy or an imported record.
+    pub async fn write(
+        &self,
+        target: Target,
+        command: Command,
+        terms: Terms,
+        deadline: Deadline,
+    ) -> Result<Committed, Failure> {
+        let attempt = |progress: &mut Progress| {
+            self.commit(target, &command, &terms, progress)?;
+            Self::acknowledged(target, &terms, progress).cloned()
+        };
+        self.drive(Wait::Admission, deadline, attempt).await
+    }
+
+    /// Applies a command, unless an earlier attempt has. [`Self::acknowledged`] has the result.
+    pub(super) fn commit(
+        &self,
+        target: Target,
+        command: &Command,
+        terms: &Terms,
+        progress: &mut Progress,
+    ) -> Attempt<()> {
+        if progress.commit.is_finished() {
+            return Ok(());
+        }
+        check_idempotency_key(&terms.options.idempotency_key)?;
+        Self::require_token(&terms.options.causal_token, target, progress)?;
+        let options = terms.execute_options(target);
+        let Some((committed, block)) = self.engine.try_execute(target.key, command, &options) else {
+            progress.require_admission()?;
+            let causal_token = terms.options.causal_token.clone();
+            let commit = Commit { target, command: command.clone(), options, causal_token };
+            return Err(Stop::Wait(Wait::Commit(Box::new(commit))));
+        };
+        self.counters.add_write();
+        progress.unsynced_block = block.filter(|_| options.durability == Durability::Synced);
+        progress.commit.finish(Ok(committed));
+        Ok(())
+    }
+
+    /// The result of [`Self::commit`], once it is as durable and as widely replicated as its terms require.
+    pub(super) fn acknowledged<'p>(
+        target: Target,
+        terms: &Terms,
+        progress: &'p Progress,
+    ) -> Attempt<&'p Committed> {
+        let committed = progress.commit.or_wait(|| Wait::Admission)?;
+        if let Some(block) = progress.unsynced_block {
+            progress.sync.or_wait(|| Wait::Sync(block))?;
+        }
+        let level = terms.options.consistency.unwrap_or_default();
+        if level != Consistency::LocalOne {
+            let confirmation = || Confirmation { target, committed: committed.clone(), level };
+            progress.confirmations.or_wait(|| Wait::Confirmations(Box::new(confirmation())))?;
+        }
+        Ok(committed)
+    }
+
+    /// Lets the engine wait for room, the record and the fsync. If it lacks the session, other replicas are asked.
+    pub(super) async fn wait_for_commit(
+        &self,
+        commit: Commit,
+        deadline: Deadline,
+    ) -> Result<Committed, Failure> {
+        let Commit { target, command, options, causal_token } = commit;
+        self.counters.add_write();
+        let is_of_session = target.partition != self.global();
+        let committed = match self.engine.execute(target.key, command.clone(), &options).await {
+            Err(EngineError::Refused(StepError::Partial)) => {
+                self.complete(target, deadline).await;
+                self.engine.execute(target.key, command, &options).await
+            }
+            Err(EngineError::Refused(StepError::NotFound | StepError::Expired)) if is_of_session => {
+                self.look_elsewhere(target, &causal_token, deadline).await?;
+                self.engine.execute(target.key, command, &options).await
+            }
+            outcome => outcome,
+        };
+        match committed {
+            Ok(committed) => Ok(committed),
+            Err(error) => Err(self.refusal(target, error).await),
+        }
+    }
+
+    /// What a caller is told of a write that the engine has refused.
+    pub(super) async fn refusal(&self, target: Target, error: EngineError) -> Failure {
+        match error {
+            // The engine tells that it ended; the record tells how.
+            EngineError::Refused(StepError::Revoked) => self.ended(target).await,
+            EngineError::Refused(StepError::Rotated) => {
+                self.note_replay(target).await;
+                self.ended(target).await
+            }
+            error => error.into(),
+        }
+    }
+
+    /// How the session, or the id that was shown, came to its end.
+    async fn ended(&self, target: Target) -> Failure {
+        let Ok(Some(record)) = self.engine.read(target.key).await else { return StepError::Revoked.into() };
+        let now_ms = self.env.clock.wall_ms();
+        match SessionView::open(&record.state, &self.decode_limits) {
+            Ok(view) if view.revocation().is_some() => Denial::revoked(&view).failure(now_ms),
+            Ok(view) => Denial::replaced(view.ids()).failure(now_ms),
+            Err(error) => error.into(),
+        }
+    }
+}

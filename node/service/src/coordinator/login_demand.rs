@@ -1,0 +1,67 @@
+//! PURE. What a read demands of the login of its session.
+
+use sojourn_base::status::{Failure, Reason};
+use sojourn_model::session::AuthView;
+
+use super::ReadOptions;
+
+impl ReadOptions {
+    /// Whether somebody has logged in as strongly, and as lately, as the read demands.
+    ///
+    /// # Errors
+    /// Says what is missing: a login, its level, or its age.
+    pub(super) fn check_login(&self, auth: Option<&AuthView<'_>>, now_ms: u64) -> Result<(), Failure> {
+        if self.login_level_min == 0 && self.login_age_ms_max.is_none() {
+            return Ok(());
+        }
+        let needed = |missing: &str, message: &str| {
+            let failure = Failure::new(Reason::LoginNeeded, message).with("missing", missing);
+            failure.with("level_min", self.login_level_min)
+        };
+        let Some(auth) = auth.filter(|auth| !auth.principal.is_empty()) else {
+            return Err(needed("login", "the session is not logged in"));
+        };
+        if auth.level < self.login_level_min {
+            return Err(needed("level", "the session's authentication level is lower than required")
+                .with("level", auth.level));
+        }
+        let age_ms = now_ms.saturating_sub(auth.auth_time_ms);
+        match self.login_age_ms_max {
+            Some(age_ms_max) if age_ms > age_ms_max => {
+                let failure = needed("age", "the session's login is older than the allowed maximum age");
+                Err(failure.with("age_ms", age_ms).with("age_ms_max", age_ms_max))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sojourn_model::session::AuthBlock;
+
+    use super::*;
+
+    #[test]
+    fn a_read_says_what_is_missing() {
+        let login =
+            |level| AuthBlock { principal: "ada".into(), level, auth_time_ms: 1_000, ..AuthBlock::default() };
+        let demand = |login_level_min, login_age_ms_max| ReadOptions {
+            login_level_min,
+            login_age_ms_max,
+            ..ReadOptions::default()
+        };
+        for (options, auth, now_ms, missing) in [
+            (demand(0, None), None, 9_000, None),
+            (demand(1, None), None, 9_000, Some("login")),
+            (demand(0, Some(5)), Some(AuthBlock::default()), 9_000, Some("login")),
+            (demand(2, None), Some(login(1)), 9_000, Some("level")),
+            (demand(2, Some(500)), Some(login(2)), 1_500, None),
+            (demand(2, Some(500)), Some(login(2)), 1_501, Some("age")),
+            (demand(2, Some(500)), Some(login(2)), 900, None),
+        ] {
+            let refused = options.check_login(auth.as_ref().map(AuthView::from).as_ref(), now_ms).err();
+            assert_eq!(refused.as_ref().and_then(|it| it.fact("missing")), missing);
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The policies of namespaces.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use sojourn_base::status::{Failure, Reason};
+use sojourn_model::command::Create;
+use sojourn_model::directory::Policy;
+use sojourn_model::session::{Key, SessionLimits, SessionView};
+
+use super::{Coordinator, Deadline, Receipt, ReceiptWait, Terms, WriteOptions, check_namespace};
+
+/// Records looked at for a page: principals are among them.
+const RECORDS_MAX: usize = 4_096;
+
+/// Records read at a time.
+const SCAN_RECORDS: usize = 256;
+
+/// Some namespaces that have a policy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PolicyPage {
+    /// Each with its policy.
+    pub policies: Vec<(String, Arc<Policy>)>,
+    /// Where the next page begins; none: this is the last one.
+    pub next: Option<Key>,
+}
+
+impl Coordinator {
+    /// A namespace's policy; one that sets nothing if there is none.
+    ///
+    /// # Errors
+    /// The name is not allowed, or the policy cannot be read now.
+    pub async fn policy(&self, namespace: &str) -> Result<Arc<Policy>, Failure> {
+        check_namespace(namespace)?;
+        self.load_policy(namespace).await
+    }
+
+    pub(super) async fn load_policy(&self, namespace: &str) -> Result<Arc<Policy>, Failure> {
+        self.load(|progress| Ok(self.records.policy(namespace, &progress.loaded)?.policy.clone())).await
+    }
+
+    /// Sets a namespace's policy, and gives it as it is then.
+    ///
+    /// # Errors
+    /// A setting is out of range, or the write failed.
+    pub async fn set_policy(
+        &self,
+        namespace: &str,
+        policy: &Policy,
+        options: WriteOptions,
+        deadline: Deadline,
+    ) -> Result<Arc<Policy>, Failure> {
+        check_namespace(namespace)?;
+        policy.validate(&self.limits).map_err(|error| {
+            let failure = Failure::new(Reason::InvalidField, error.to_string()).with("field", error.field);
+            failure.with("actual", error.actual).with("allowed", format!("{} to {}", error.min, error.max))
+        })?;
+        let create = policy.create(namespace.into(), &SessionLimits::global());
+        let terms = Terms { options, ..Terms::default() };
+        self.put(self.records.policy_key(namespace), create, terms, deadline).await?;
+        self.load_policy(namespace).await
+    }
+
+    /// Ends all sessions of a namespace for ever, and returns once a new one goes on.
+    ///
+    /// # Errors
+    /// The write failed.
+    pub async fn end_namespace(
+        &self,
+        namespace: &str,
+        options: WriteOptions,
+        wait: ReceiptWait,
+        deadline: Deadline,
+    ) -> Result<Receipt, Failure> {
+        check_namespace(namespace)?;
+        let awaited = self.awaited(wait, self.global())?;
+        // Another region's clock may be ahead: what it has just made is to end, too.
+        let now_ms = self.engine.trusted_wall_ms()?;
+        let before_ms = now_ms.saturating_add(self.engine.config().clock_offset_max_ms);
+        // A write with an earlier time may come later, from a node whose clock is behind.
+        let before_ms = before_ms.max(self.load_policy(namespace).await?.ended_before_ms);
+        let create = Create {
+            changes: Policy::end_sessions(before_ms),
+            ..Policy::default().create(namespace.into(), &SessionLimits::global())
+        };
+        let options = self.write_options(namespace, options).await?;
+        let terms = Terms { options, receipt: true, ..Terms::default() };
+        let committed = self.put(self.records.policy_key(namespace), create, terms, deadline).await?;
+        let receipt = self.receipt_of(self.global(), &committed.applied(), &awaited, deadline).await;
+        while let Some(left_ms) = before_ms.checked_sub(self.env.clock.wall_ms()).filter(|left| *left > 0) {
+            tokio::time::sleep(Duration::from_millis(left_ms)).await;
+        }
+        Ok(receipt)
+    }
+
+    /// Namespaces that have a policy, `after` the place where the last page ended. A page may have fewer than
+    /// `items_max`, and others may follow all the same.
+    ///
+    /// # Errors
+    /// The policies cannot be read now.
+    pub async fn list_policies(&self, after: Option<Key>, items_max: usize) -> Result<PolicyPage, Failure> {
+        let mut page = PolicyPage { next: after, ..PolicyPage::default() };
+        let mut looked_at = 0;
+        while looked_at < RECORDS_MAX {
+            let records = self.engine.scan(self.global(), page.next, SCAN_RECORDS).await?;
+            let is_end = records.len() < SCAN_RECORDS;
+            looked_at += records.len();
+            for (key, state) in records {
+                page.next = Some(key);
+                let namespace = SessionView::open(&state, &self.decode_limits)?.namespace().to_owned();
+                if self.records.policy_key(&namespace) != key {
+                    continue;
+                }
+                let policy = self.load_policy(&namespace).await?;
+                // It may have none, and its sessions have been ended.
+                if policy.version == 0 {
+                    continue;
+                }
+                page.policies.push((namespace, policy));
+                if page.policies.len() >= items_max {
+                    return Ok(page);
+                }
+            }
+            if is_end {
+                page.next = None;
+                return Ok(page);
+            }
+        }
+        Ok(page)
+    }
+}

@@ -1,0 +1,227 @@
+//! A principal's sessions: listing them, ending one, ending all.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use sojourn_base::env::Rng;
+use sojourn_base::status::{Failure, Reason};
+use sojourn_model::command::Changes;
+use sojourn_model::directory::{Entry, Policy, Principal};
+use sojourn_model::session::{Key, SecretHash, Session, SessionView};
+use sojourn_replication::{Consistency, Doubt};
+
+use crate::coordinator::checks::{check_namespace, check_principal, check_reason};
+use crate::coordinator::validity::{Purpose, check_record};
+use crate::coordinator::{Coordinator, Deadline, Receipt, ReceiptWait, Target, Terms, WriteOptions};
+
+/// A principal of a namespace.
+#[derive(Clone, Copy)]
+pub struct PrincipalName<'a> {
+    /// The namespace.
+    pub namespace: &'a str,
+    /// The principal's name in it.
+    pub principal: &'a str,
+}
+
+/// One of a principal's sessions. All times are in milliseconds since the Unix epoch.
+#[derive(Clone)]
+pub struct ListedSession {
+    /// The session.
+    pub key: Key,
+    /// When the principal logged in.
+    pub login_at_ms: u64,
+    /// When the session ends whatever happens.
+    pub absolute_deadline_ms: u64,
+    /// The region of the login.
+    pub region: String,
+    /// The device of the login; empty: not known.
+    pub device: String,
+    /// When the session was created; 0: it cannot be read now, as the last two.
+    pub created_at_ms: u64,
+    /// The session's last known use.
+    pub last_seen_ms: u64,
+    /// The level of the login.
+    pub level: u32,
+}
+
+impl Coordinator {
+    /// The live sessions of a principal, the newest login first.
+    ///
+    /// # Errors
+    /// The principal's record cannot be read now.
+    pub async fn list_sessions(
+        &self,
+        of: PrincipalName<'_>,
+        deadline: Deadline,
+    ) -> Result<Vec<ListedSession>, Failure> {
+        of.check()?;
+        self.require_current().await?;
+        let now_ms = self.engine.trusted_wall_ms()?;
+        let principal = self.load_principal(of.namespace, of.principal, now_ms).await?;
+        let policy = self.load_policy(of.namespace).await?;
+        let ended = principal.settle(policy.sessions_max(), now_ms);
+        if !ended.change_sets.is_empty() {
+            self.settle(of.namespace, of.principal, ended).await;
+        }
+        let mut sessions = Vec::new();
+        for entry in principal.newest_first(now_ms) {
+            sessions.extend(self.listed(of, &principal, &policy, entry, now_ms, deadline).await?);
+        }
+        Ok(sessions)
+    }
+
+    /// A session that is listed; none if it is over or is another principal's by now.
+    async fn listed(
+        &self,
+        of: PrincipalName<'_>,
+        principal: &Principal,
+        policy: &Policy,
+        entry: &Entry,
+        now_ms: u64,
+        deadline: Deadline,
+    ) -> Result<Option<ListedSession>, Failure> {
+        let mut listed = ListedSession {
+            key: entry.key,
+            login_at_ms: entry.login_ms,
+            absolute_deadline_ms: entry.deadline_ms,
+            region: entry.region.to_string(),
+            device: entry.device.to_string(),
+            created_at_ms: 0,
+            last_seen_ms: 0,
+            level: 0,
+        };
+        let wait = deadline.left_to_wait(&*self.env.clock);
+        let Ok(state) = self.find(self.by_key(entry.key), wait).await else { return Ok(Some(listed)) };
+        let Some(state) = state else { return Ok(None) };
+        let mut view = SessionView::open(&state, &self.decode_limits)?;
+        let Ok(valid) = check_record(&mut view, Purpose::Inspect, policy, now_ms)? else { return Ok(None) };
+        let Some(auth) = valid.auth.filter(|auth| auth.principal == of.principal) else { return Ok(None) };
+        if principal.ended_since(&entry.key, &auth.epoch_seen, policy.sessions_max(), now_ms).is_some() {
+            return Ok(None);
+        }
+        (listed.created_at_ms, listed.last_seen_ms) = (view.created().wall_ms(), view.last_seen_ms());
+        listed.level = auth.level;
+        Ok(Some(listed))
+    }
+
+    /// Whether a session may be used, where the caller shows its key alone.
+    ///
+    /// # Errors
+    /// That cannot be told now.
+    pub async fn is_live_by_key(&self, key: Key, deadline: Deadline) -> Result<bool, Failure> {
+        self.require_current().await?;
+        let target = self.by_key(key);
+        match self.find(target, deadline.left_to_wait(&*self.env.clock)).await? {
+            Some(state) => self.is_live(target, &state, self.engine.trusted_wall_ms()?).await,
+            None => Ok(false),
+        }
+    }
+
+    /// A session's state, here or merged from other replicas; none if nobody holds it.
+    pub(super) async fn find(&self, target: Target, wait: Duration) -> Result<Option<Bytes>, Failure> {
+        if self.router.is_here(target.partition) {
+            return Ok(self.engine.read(target.key).await?.map(|record| record.state));
+        }
+        let fetched = self.replicas.fetch(target.key, Consistency::LocalQuorum, wait).await;
+        let fetched =
+            fetched.map_err(|short| Failure::new(Reason::ReadConsistencyNotReached, short.to_string()))?;
+        let states = fetched.iter().filter_map(|fetched| fetched.state.as_ref());
+        Ok(Session::merged(states, &self.decode_limits)?.map(|session| session.encode()))
+    }
+
+    /// Ends one session of a principal for ever.
+    ///
+    /// # Errors
+    /// The principal has no such session, or the write failed.
+    pub async fn end_session(
+        &self,
+        of: PrincipalName<'_>,
+        key: Key,
+        reason: &str,
+        options: WriteOptions,
+        wait: ReceiptWait,
+        deadline: Deadline,
+    ) -> Result<Receipt, Failure> {
+        of.check()?;
+        check_reason(reason)?;
+        let now_ms = self.engine.trusted_wall_ms()?;
+        let mut principal = self.load_principal(of.namespace, of.principal, now_ms).await?;
+        if !principal.lists(&key, now_ms) {
+            self.find_login(of, &key, now_ms, deadline).await?;
+            let now_ms = self.engine.trusted_wall_ms()?;
+            principal = self.load_principal(of.namespace, of.principal, now_ms).await?;
+        }
+        let policy = self.load_policy(of.namespace).await?;
+        let changes = principal.end(&key, reason, policy.sessions_max(), now_ms);
+        self.end(of, changes, options, wait, deadline).await
+    }
+
+    /// Looks for a login that is not listed here yet at all other replicas.
+    ///
+    /// # Errors
+    /// None of them lists it, or that cannot be told now.
+    async fn find_login(
+        &self,
+        of: PrincipalName<'_>,
+        session: &Key,
+        now_ms: u64,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        self.engine.health()?;
+        let (record, _) = self.records.place(of.namespace, of.principal).current(now_ms);
+        let is_unlisted = || async {
+            let trusted_ms = self.engine.trusted_wall_ms().ok()?;
+            let principal = self.load_principal(of.namespace, of.principal, trusted_ms).await.ok()?;
+            (!principal.lists(session, now_ms)).then(Doubt::default)
+        };
+        // Each login is looked for by itself, though all are in one record.
+        let login = (record, SecretHash(session.0));
+        Ok(self.lookups.ask(login, deadline.left_to_wait(&*self.env.clock), is_unlisted).await?)
+    }
+
+    /// Ends all sessions of a principal for ever, but for one that the call may keep.
+    ///
+    /// # Errors
+    /// The write failed.
+    pub async fn end_all_sessions(
+        &self,
+        of: PrincipalName<'_>,
+        kept: Option<Key>,
+        options: WriteOptions,
+        wait: ReceiptWait,
+        deadline: Deadline,
+    ) -> Result<Receipt, Failure> {
+        of.check()?;
+        let logout = self.env.rng.with(|rng| rng.random());
+        let now_ms = self.engine.trusted_wall_ms()?;
+        // One whose list cannot be read now is logged out none the less.
+        let principal = self.load_principal(of.namespace, of.principal, now_ms).await.unwrap_or_default();
+        let changes = principal.log_out_everywhere(logout, kept.as_ref());
+        self.end(of, changes, options, wait, deadline).await
+    }
+
+    /// Ends sessions by a change of their principal.
+    async fn end(
+        &self,
+        of: PrincipalName<'_>,
+        changes: Changes,
+        options: WriteOptions,
+        wait: ReceiptWait,
+        deadline: Deadline,
+    ) -> Result<Receipt, Failure> {
+        let awaited = self.awaited(wait, self.global())?;
+        let options = self.write_options(of.namespace, options).await?;
+        let terms = Terms { options, receipt: true, ..Terms::default() };
+        let committed = self.change_principal(of.namespace, of.principal, changes, terms, deadline).await?;
+        Ok(self.receipt_of(self.global(), &committed.applied(), &awaited, deadline).await)
+    }
+}
+
+impl PrincipalName<'_> {
+    /// # Errors
+    /// The namespace or the principal has no name that is allowed.
+    pub fn check(self) -> Result<(), Failure> {
+        check_namespace(self.namespace)?;
+        check_principal(self.principal)
+    }
+}

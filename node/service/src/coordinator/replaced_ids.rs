@@ -1,0 +1,69 @@
+//! Uses of session ids that a rotation has replaced.
+
+use sojourn_base::status::Failure;
+use sojourn_model::command::Command;
+use sojourn_model::session::{Register, Rotation, SessionView};
+use sojourn_storage::engine::ExecuteOptions;
+
+use super::validity::{Purpose, check_id};
+use super::{Call, Coordinator, Deadline, Denial, Operation, RevokeSession, Target, Wait};
+
+impl Coordinator {
+    /// Refuses an id that is not, or no more, the session's; the use of one that was replaced is noted.
+    pub async fn check_id(
+        &self,
+        ids: &Register<Rotation>,
+        target: Target,
+        now_ms: u64,
+    ) -> Result<(), Failure> {
+        let Err(denial) = check_id(ids, Purpose::Write(target.shown), now_ms) else { return Ok(()) };
+        if matches!(denial, Denial::ReplacedId { .. }) {
+            self.note_replay(target).await;
+        }
+        Err(denial.failure(now_ms))
+    }
+
+    /// Counts the use of an id that was replaced, and marks the session unless this node has just done so.
+    pub(super) async fn note_replay(&self, target: Target) {
+        self.counters.add_replay();
+        if !self.router.is_here(target.partition) || !self.is_mark_due(target).await {
+            return;
+        }
+        let options = ExecuteOptions { shown: target.shown, ..ExecuteOptions::default() };
+        match self.engine.execute(target.key, Command::MarkReplay, &options).await {
+            Ok(marked) if marked.dot.is_some() => {
+                sojourn_base::warn!("a client presented a session ID that was replaced by a rotation");
+            }
+            Ok(_) => {}
+            Err(error) => sojourn_base::debug!(%error, "cannot record the use of a replaced session ID"),
+        }
+    }
+
+    /// Ends a session because an id was shown that another one had replaced.
+    ///
+    /// # Errors
+    /// The write failed: the session may go on.
+    pub async fn end_by_replaced_id(
+        &self,
+        namespace: &str,
+        target: Target,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let Some(record) = self.engine.read(target.key).await? else { return Ok(()) };
+        let view = SessionView::open(&record.state, &self.decode_limits)?;
+        if view.has_ended() {
+            return Ok(());
+        }
+        let target = Target { shown: view.ids().current_secret(), ..target };
+        let revoke = RevokeSession { reason: "replaced_id".to_owned(), ..RevokeSession::default() };
+        let call = Call { namespace, target, operation: &Operation::Revoke(revoke) };
+        self.resume(call, Wait::Admission, deadline).await.map(drop)
+    }
+
+    async fn is_mark_due(&self, target: Target) -> bool {
+        let Ok(now_ms) = self.engine.trusted_wall_ms() else { return false };
+        let Ok(Some(record)) = self.engine.read(target.key).await else { return false };
+        SessionView::open(&record.state, &self.decode_limits)
+            .is_ok_and(|view| view.replays().is_due(self.router.own(), now_ms))
+    }
+}

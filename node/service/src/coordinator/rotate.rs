@@ -1,0 +1,95 @@
+//! Replaces the ID of a valid session.
+
+use std::borrow::Cow;
+
+use sojourn_base::status::{Failure, Reason};
+use sojourn_model::command::{Command, Reply, Rotate, Update};
+use sojourn_model::session::rotation::GRACE_MS_MAX;
+use sojourn_model::session::{SecretHash, SessionView};
+
+use super::attempt::catch;
+use super::write::{Plan, planned};
+use super::{Attempt, Call, Coordinator, Progress, SessionChanges, Target, Wait, WriteOptions, Written};
+
+/// For how long an id is accepted after a routine rotation if the caller says nothing, in milliseconds.
+const GRACE_MS_DEFAULT: u64 = 30_000;
+
+/// A live session is to get another id.
+#[derive(Clone)]
+pub struct RotateSession {
+    /// What stands for the new id.
+    pub new_id: SecretHash,
+    /// For how long the id that is shown is accepted, in milliseconds; none: 30 s, or with a login not at all.
+    pub grace_ms: Option<u64>,
+    /// What else changes.
+    pub changes: SessionChanges,
+    /// The session is being used.
+    pub touch: bool,
+    /// The answer is to have the session.
+    pub return_session: bool,
+    /// Revoke the session if the presented ID was already replaced: someone else has a copy of it.
+    pub end_if_replaced: bool,
+    /// How the write is to be made.
+    pub options: WriteOptions,
+}
+
+impl Coordinator {
+    pub(super) fn rotate<'a>(
+        &self,
+        call: Call<'a>,
+        request: &'a RotateSession,
+        plan: &mut Option<Plan<'a>>,
+        progress: &mut Progress,
+    ) -> Attempt<Written> {
+        progress.require_admission()?;
+        let rotated = Call { target: Target { shown: request.new_id, ..call.target }, ..call };
+        let plan = planned(plan, || self.plan_rotate(call, rotated, request, progress))?;
+        let (committed, progress) = self.apply(call.namespace, plan, progress)?;
+        if committed.reply != (Reply::Rotated { secret: request.new_id }) {
+            let message = "options.idempotency_key was already used for a different change to this session";
+            let failure = Failure::new(Reason::IdempotencyKeyReused, message);
+            return Err(failure.with("field", "options.idempotency_key").into());
+        }
+        self.written(rotated, committed, request.return_session, progress)
+    }
+
+    fn plan_rotate<'a>(
+        &self,
+        call: Call<'_>,
+        rotated: Call<'_>,
+        request: &'a RotateSession,
+        progress: &Progress,
+    ) -> Attempt<Plan<'a>> {
+        let RotateSession { changes: SessionChanges { changes, device }, options, .. } = request;
+        let grace_ms = checked_grace_ms(request.grace_ms, changes.set_auth.is_some())?;
+        // The client may be retrying a rotation that another node has applied. Then the old ID is not a replay.
+        Self::require_token(&options.causal_token, call.target, progress)?;
+        progress.lookup.or_wait(|| Wait::Lookup(call.target, options.causal_token.clone()))?;
+        let call = if self.has_id(rotated.target, progress)? { rotated } else { call };
+        let update = Update { changes: changes.clone(), touch: request.touch, ..Update::default() };
+        let command = Command::Rotate(Rotate { secret: request.new_id, grace_ms, update });
+        self.plan_change(call, Cow::Owned(command), device, options, progress)
+    }
+
+    /// Whether the session has this ID already.
+    fn has_id(&self, target: Target, progress: &Progress) -> Attempt<bool> {
+        let Ok(Some(state)) = catch(progress.loaded.state(&self.engine, target.key))? else {
+            return Ok(false);
+        };
+        Ok(SessionView::open(&state, &self.decode_limits)?.ids().current_secret() == target.shown)
+    }
+}
+
+fn checked_grace_ms(asked_ms: Option<u64>, is_login: bool) -> Result<u64, Failure> {
+    match asked_ms {
+        None if is_login => Ok(0),
+        None => Ok(GRACE_MS_DEFAULT),
+        Some(0) => Ok(0),
+        Some(_) if is_login => Err(Failure::field("grace_ms", "unset or 0 when changes.set_auth is set")),
+        Some(grace_ms) if grace_ms <= GRACE_MS_MAX => Ok(grace_ms),
+        Some(actual) => {
+            let allowed = format!("at most {GRACE_MS_MAX}");
+            Err(Failure::field("grace_ms", &allowed).with("actual", actual))
+        }
+    }
+}

@@ -1,0 +1,50 @@
+//! Holds a request back until this replica has the writes that its causal token names.
+
+use bytes::Bytes;
+use sojourn_base::status::{Failure, Reason};
+
+use super::{Attempt, CausalToken, Coordinator, Deadline, Progress, Target, Wait};
+
+impl Coordinator {
+    pub(super) fn require_token(token: &Bytes, target: Target, progress: &Progress) -> Attempt<()> {
+        if !token.is_empty() {
+            progress.causal_token.or_wait(|| Wait::CausalToken(target, token.clone()))?;
+        }
+        Ok(())
+    }
+
+    /// Waits until this replica holds all that a token names.
+    pub(super) async fn wait_for_token(
+        &self,
+        token: &[u8],
+        target: Target,
+        deadline: Deadline,
+    ) -> Result<(), Failure> {
+        let CausalToken { partition, vector } = CausalToken::decode(token)?;
+        let key = if partition == target.partition {
+            target.key
+        } else if partition == self.global() {
+            // Of a logout everywhere: any key of its partition will do, as it names a write to no session.
+            self.records.policy_key("")
+        } else {
+            // A token of another partition says nothing about this session.
+            return Ok(());
+        };
+        let wait = deadline.left_to_wait(&*self.env.clock);
+        if sojourn_model::injected_bug!(TokenIsIgnored) {
+            return Ok(());
+        }
+        let was_here = self.router.is_here(target.partition);
+        let held = self.closing.run_until_cancelled(self.engine.wait_for(&key, &vector, wait)).await;
+        held.and_then(Result::ok).ok_or_else(|| {
+            let message = "this replica did not receive the writes in causal_token before the deadline";
+            Failure::new(Reason::NotYet, message)
+        })?;
+        if was_here && !self.router.is_here(target.partition) {
+            // This node may have handed over all that it had, and be about to leave or to forget it.
+            let message = "the session's partition moved to other nodes during the request";
+            return Err(Failure::new(Reason::NotReady, message));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,22 @@
+//! The request service, which the gRPC and Redis front ends share.
+//!
+//! | module | responsibility |
+//! |---|---|
+//! | [`service`] | Permits, limits, quotas, session IDs, forwarding, and Redis keys at their owners. |
+//! | [`coordinator`] | Runs operations on the sessions that this node stores, and waits for other replicas. |
+//! | [`access`] | Grants, the role that each method needs, rate limits, and delays after wrong passwords. |
+//! | [`audit`] | The tamper-evident audit log. |
+//!
+//! # Invariants
+//! - Every entry point requires a `Permit`. Only `service/guard.rs` creates one, after it has checked the client's
+//!   grant and rate limit.
+//! - An attempt is synchronous: it returns a result or says what to wait for. One driver does all the waiting.
+//! - One function, in `coordinator/validity.rs`, decides whether a session may be used.
+//! - Session IDs stop here. Lower layers see only keyed hashes.
+//!
+//! Start with `service/dispatch.rs`, and then read `coordinator/driver.rs`.
+
+pub mod access;
+pub mod audit;
+pub mod coordinator;
+pub mod service;

@@ -1,0 +1,124 @@
+//! Decodes another node's response.
+
+use sojourn_base::status::{Failure, Reason};
+use sojourn_model::session::{AuthBlock, Key, Value, ValueKind, VersionVector};
+use sojourn_proto::session::v1 as pb;
+use sojourn_proto::session::v1::pipeline_reply::Reply;
+use sojourn_replication::RegionCoverage;
+
+use crate::coordinator::{LiveSession, Outcome, ReadAnswer, Receipt, RegionStaleness, Revoked, Written};
+use crate::service::Response;
+
+/// The response, or the error that the other node has returned.
+pub fn response(reply: Reply) -> Result<Response, Failure> {
+    let (outcome, key, replica_id, session_id) = match reply {
+        Reply::Get(read) => {
+            let staleness =
+                |pb::RegionStaleness { region, staleness_ms }| RegionStaleness { region, staleness_ms };
+            let key = key_of(read.session.as_ref());
+            let answer = ReadAnswer {
+                session: session(read.session.unwrap_or_default()),
+                causal_token: read.causal_token,
+                id_replaced: read.id_replaced,
+                staleness: read.revocations_staleness.into_iter().map(staleness).collect(),
+                answered_at_ms: read.answered_at_ms,
+            };
+            (Outcome::Read(answer), key, read.replica_id, String::new())
+        }
+        Reply::Create(pb::CreateResponse { session_id, session: created, causal_token, replica_id }) => {
+            let key = key_of(created.as_ref());
+            let written = Written { session: created.map(session), causal_token, ..Written::default() };
+            (Outcome::Created(written), key, replica_id, session_id)
+        }
+        Reply::Update(pb::UpdateResponse {
+            session: updated,
+            causal_token,
+            replica_id,
+            expires_after_ms,
+        }) => {
+            let key = key_of(updated.as_ref());
+            let written =
+                Written { session: updated.map(session), causal_token, expires_at_ms: 0, expires_after_ms };
+            (Outcome::Updated(written), key, replica_id, String::new())
+        }
+        Reply::Touch(pb::TouchResponse { expires_at_ms, causal_token, replica_id, expires_after_ms }) => {
+            let written = Written { session: None, causal_token, expires_at_ms, expires_after_ms };
+            (Outcome::Touched(written), key_of(None), replica_id, String::new())
+        }
+        Reply::Rotate(pb::RotateResponse { session_id, session: rotated, causal_token, replica_id }) => {
+            let key = key_of(rotated.as_ref());
+            let written = Written { session: rotated.map(session), causal_token, ..Written::default() };
+            (Outcome::Rotated(written), key, replica_id, session_id)
+        }
+        Reply::Revoke(pb::RevokeResponse {
+            revoked_at_ms,
+            reason,
+            causal_token,
+            replica_id,
+            receipt: applied,
+        }) => {
+            let revoked = Revoked { revoked_at_ms, reason, causal_token, receipt: receipt(applied) };
+            (Outcome::Revoked(revoked), key_of(None), replica_id, String::new())
+        }
+        Reply::Receipt(reply) => (Outcome::Receipt(receipt(reply.receipt)), key_of(None), 0, String::new()),
+        Reply::Error(error) => return Err(error.into()),
+        // A batch is forwarded as single reads.
+        Reply::BatchGet(_) => return Err(Failure::new(Reason::Internal, "unexpected response type")),
+    };
+    Ok(Response { outcome, key, replica_id, session_id })
+}
+
+fn key_of(session: Option<&pb::Session>) -> Key {
+    Key(session.and_then(|session| session.feed_key[..].try_into().ok()).unwrap_or_default())
+}
+
+fn session(session: pb::Session) -> LiveSession {
+    let attributes = session.attributes.into_iter().filter_map(|(name, held)| Some((name, value(held)?)));
+    LiveSession {
+        namespace: session.namespace,
+        created_at_ms: session.created_at_ms,
+        absolute_deadline_ms: session.absolute_deadline_ms,
+        idle_timeout_ms: session.idle_timeout_ms,
+        last_seen_ms: session.last_seen_ms,
+        expires_at_ms: session.expires_at_ms,
+        rotated_at_ms: session.rotated_at_ms,
+        id: None,
+        auth: session.auth.map(auth),
+        attributes: attributes.collect(),
+        counters: session.counters.into_iter().collect(),
+        sets: session.sets.into_iter().map(|(name, set)| (name, set.members)).collect(),
+    }
+}
+
+fn value(value: pb::Value) -> Option<Value> {
+    Some(match value.kind? {
+        pb::value::Kind::Data(bytes) => Value { kind: ValueKind::Data, bytes },
+        pb::value::Kind::Text(text) => Value { kind: ValueKind::Text, bytes: text.into() },
+        pb::value::Kind::Json(json) => Value { kind: ValueKind::Json, bytes: json.into() },
+    })
+}
+
+fn auth(auth: pb::AuthBlock) -> AuthBlock {
+    AuthBlock {
+        principal: auth.principal.into(),
+        level: auth.level,
+        methods: auth.methods.into_iter().map(Into::into).collect(),
+        auth_time_ms: auth.auth_time_ms,
+        roles: auth.roles.into_iter().map(Into::into).collect(),
+        csrf_secret: auth.csrf_secret,
+        epoch_seen: VersionVector::new(),
+    }
+}
+
+fn receipt(receipt: Option<pb::Receipt>) -> Receipt {
+    let pb::Receipt { regions, token } = receipt.unwrap_or_default();
+    let regions = regions.into_iter().map(|region| {
+        let coverage = RegionCoverage {
+            holding: region.replicas_applied as usize,
+            replicas: region.replicas as usize,
+            complete: region.applied,
+        };
+        (region.region, coverage)
+    });
+    Receipt { regions: regions.collect(), token }
+}

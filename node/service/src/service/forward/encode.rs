@@ -1,0 +1,166 @@
+//! Encodes an operation for another node.
+
+use bytes::Bytes;
+use sojourn_model::command::Changes;
+use sojourn_model::session::{AuthBlock, Name, Value, ValueKind};
+use sojourn_proto::session::v1 as pb;
+use sojourn_proto::session::v1::pipeline_call::Call;
+use sojourn_replication::Consistency;
+use sojourn_storage::engine::Durability;
+
+use crate::coordinator::{Operation, ReadOptions, ReceiptWait, WriteOptions};
+
+/// The request that a gRPC client would send for the same operation.
+pub fn call(namespace: &str, session_id: &str, operation: &Operation) -> Call {
+    let namespace = namespace.to_owned();
+    let session_id = session_id.to_owned();
+    match operation {
+        Operation::Read(options) => {
+            Call::Get(pb::GetRequest { namespace, session_id, options: Some(read_options(options)) })
+        }
+        Operation::Create(create) => Call::Create(pb::CreateRequest {
+            namespace,
+            adopted_session_id: session_id,
+            idle_timeout_ms: create.idle_timeout_ms,
+            absolute_timeout_ms: create.absolute_timeout_ms,
+            changes: Some(changes(&create.changes.changes, &create.changes.device)),
+            options: Some(write_options(&create.options)),
+            clamp_timeouts: create.clamp_timeouts,
+            open_ended: create.open_ended,
+        }),
+        Operation::Update(request) => {
+            let update = request.update();
+            let expected = update.expected.iter().map(|expected| pb::Expectation {
+                name: expected.name.to_string(),
+                value: expected.value.as_ref().map(value),
+            });
+            Call::Update(pb::UpdateRequest {
+                namespace,
+                session_id,
+                changes: Some(changes(&update.changes, &request.device)),
+                touch: update.touch,
+                return_session: request.return_session,
+                options: Some(write_options(&request.options)),
+                expected_here: expected.collect(),
+                idle_timeout_ms: update.idle_timeout_ms,
+                exact_deadline: update.exact_deadline,
+            })
+        }
+        Operation::Touch(touch) => Call::Touch(pb::TouchRequest {
+            namespace,
+            session_id,
+            options: Some(write_options(&touch.options)),
+            idle_timeout_ms: touch.idle_timeout_ms,
+            exact_deadline: touch.exact_deadline,
+        }),
+        Operation::Rotate(rotate) => Call::Rotate(pb::RotateRequest {
+            namespace,
+            session_id,
+            changes: Some(changes(&rotate.changes.changes, &rotate.changes.device)),
+            grace_ms: rotate.grace_ms.map(|grace_ms| u32::try_from(grace_ms).unwrap_or(u32::MAX)),
+            touch: rotate.touch,
+            return_session: rotate.return_session,
+            options: Some(write_options(&rotate.options)),
+            end_if_replaced: rotate.end_if_replaced,
+        }),
+        Operation::Revoke(revoke) => Call::Revoke(pb::RevokeRequest {
+            namespace,
+            session_id,
+            reason: revoke.reason.clone(),
+            options: Some(write_options(&revoke.options)),
+            wait: Some(receipt_wait(&revoke.wait)),
+        }),
+        Operation::Receipt(query) => Call::Receipt(pb::ReceiptRequest {
+            namespace,
+            session_id,
+            token: query.token.clone(),
+            wait: Some(receipt_wait(&query.wait)),
+        }),
+    }
+}
+
+fn read_options(options: &ReadOptions) -> pb::ReadOptions {
+    pb::ReadOptions {
+        consistency: consistency(options.consistency).into(),
+        causal_token: options.causal_token.clone(),
+        revocations_staleness_ms_max: options.revocations_staleness_ms_max,
+        report_revocations_staleness: options.report_revocations_staleness,
+        attributes: options.attributes.clone(),
+        login_level_min: options.login_level_min,
+        login_age_ms_max: options.login_age_ms_max,
+        touch: options.touch,
+    }
+}
+
+fn write_options(options: &WriteOptions) -> pb::WriteOptions {
+    let durability = match options.durability {
+        None => pb::Durability::Unspecified,
+        Some(Durability::Buffered) => pb::Durability::Buffered,
+        Some(Durability::Synced) => pb::Durability::Synced,
+    };
+    pb::WriteOptions {
+        consistency: consistency(options.consistency).into(),
+        durability: durability.into(),
+        idempotency_key: options.idempotency_key.clone(),
+        causal_token: options.causal_token.clone(),
+    }
+}
+
+fn consistency(level: Option<Consistency>) -> pb::Consistency {
+    match level {
+        None => pb::Consistency::Unspecified,
+        Some(Consistency::LocalOne) => pb::Consistency::LocalOne,
+        Some(Consistency::LocalQuorum) => pb::Consistency::LocalQuorum,
+        Some(Consistency::EachQuorum) => pb::Consistency::EachQuorum,
+        Some(Consistency::All) => pb::Consistency::All,
+    }
+}
+
+fn receipt_wait(wait: &ReceiptWait) -> pb::ReceiptWait {
+    pb::ReceiptWait { all: wait.all, regions: wait.regions.clone() }
+}
+
+fn changes(changes: &Changes, device: &str) -> pb::Changes {
+    let sets = changes.change_sets.iter().map(|set| pb::SetChange {
+        name: set.name.to_string(),
+        add: set.add.clone(),
+        remove: set.remove.clone(),
+    });
+    pb::Changes {
+        set_attributes: changes
+            .set_attributes
+            .iter()
+            .map(|(name, held)| (name.to_string(), value(held)))
+            .collect(),
+        remove_attributes: strings(&changes.remove_attributes),
+        add_counters: changes.add_counters.iter().map(|(name, amount)| (name.to_string(), *amount)).collect(),
+        change_sets: sets.collect(),
+        set_auth: changes.set_auth.as_ref().map(auth),
+        device: device.to_owned(),
+    }
+}
+
+fn value(value: &Value) -> pb::Value {
+    let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+    let kind = match value.kind {
+        ValueKind::Data => pb::value::Kind::Data(value.bytes.clone()),
+        ValueKind::Text => pb::value::Kind::Text(text(&value.bytes)),
+        ValueKind::Json => pb::value::Kind::Json(text(&value.bytes)),
+    };
+    pb::Value { kind: Some(kind) }
+}
+
+fn auth(auth: &AuthBlock) -> pb::AuthBlock {
+    pb::AuthBlock {
+        principal: auth.principal.to_string(),
+        level: auth.level,
+        methods: strings(&auth.methods),
+        auth_time_ms: auth.auth_time_ms,
+        roles: strings(&auth.roles),
+        csrf_secret: auth.csrf_secret.clone(),
+    }
+}
+
+fn strings(names: &[Name]) -> Vec<String> {
+    names.iter().map(Name::to_string).collect()
+}

@@ -1,0 +1,110 @@
+//! Forwards a request to a node that stores its session. The wire format is that of the public gRPC interface.
+
+pub mod decode;
+pub mod encode;
+mod sealed_ids;
+
+use std::collections::VecDeque;
+
+use futures::stream::{FuturesUnordered, StreamExt};
+use sojourn_base::status::{Failure, Reason};
+use sojourn_base::telemetry::traces;
+use sojourn_model::session::ReplicaId;
+use sojourn_proto::session::v1::pipeline_reply::Reply;
+use tracing::Instrument;
+
+pub(crate) use sealed_ids::IdSeal;
+
+use super::{Origin, Response, Service};
+use crate::coordinator::{Deadline, Operation};
+
+impl Service {
+    /// Returns the response of the first of these replicas that has one. While one is silent, an idempotent request is
+    /// also sent to the next. Any other request is sent only to a replica that has just responded, if there is one.
+    pub(super) async fn forward(
+        &self,
+        namespace: &str,
+        session_id: &str,
+        operation: &Operation,
+        mut replicas: Vec<ReplicaId>,
+        origin: Origin,
+        deadline: Deadline,
+    ) -> Result<Response, Failure> {
+        if origin == Origin::Peer {
+            let message =
+                "this replica is catching up, or the request was forwarded using a different layout version";
+            return Err(Failure::new(Reason::NoReplica, message));
+        }
+        let pass_on = |replica| {
+            let mut call = encode::call(namespace, session_id, operation);
+            let wait = deadline.left_to_wait(&*self.coordinator.env.clock);
+            if self.replication.opens_sealed_ids(replica) {
+                self.id_seal.seal_call(&mut call);
+            }
+            let passed = self.replication.forward(replica, call, wait);
+            async move { (replica, passed.instrument(traces::part("forward")).await) }
+        };
+        let mut refused = None;
+        replicas.sort_by_cached_key(|replica| self.replication.is_suspect(*replica));
+        let mut replicas = VecDeque::from(replicas);
+        let mut asked = FuturesUnordered::new();
+        loop {
+            let next = match is_idempotent(operation) {
+                true => replicas.pop_front(),
+                false => self.take_responsive(&mut replicas).await,
+            };
+            asked.extend(next.map(pass_on));
+            let patience =
+                next.filter(|_| is_idempotent(operation)).map(|replica| self.replication.patience(replica));
+            let (replica, outcome) = tokio::select! {
+                answered = asked.next() => match answered {
+                    Some(answered) => answered,
+                    None => break,
+                },
+                () = tokio::time::sleep(patience.unwrap_or_default()), if patience.is_some() => {
+                    next.into_iter().for_each(|replica| self.replication.suspect(replica));
+                    continue;
+                }
+            };
+            match outcome {
+                // It knows another layout than this node, or takes no calls now, and has done nothing.
+                Ok(Reply::Error(error)) if error.reason == Reason::NoReplica.as_str() => {
+                    refused = Some(Failure::from(error));
+                }
+                Ok(mut reply) => {
+                    self.id_seal.open_reply(&mut reply);
+                    return decode::response(reply);
+                }
+                Err(error) if error.is_unsent() || is_idempotent(operation) => {
+                    sojourn_base::debug!(%replica, %error, "cannot forward a request");
+                }
+                Err(error) => {
+                    let message = format!("{error}; the write may have been applied");
+                    return Err(Failure::new(Reason::TimedOut, message));
+                }
+            }
+        }
+        let unreached = || Failure::new(Reason::NoReplica, "no replica of the session is reachable");
+        Err(refused.unwrap_or_else(unreached))
+    }
+
+    /// Removes the first replica that responds now. If none does, they may all be slow, so it is simply the first.
+    async fn take_responsive(&self, replicas: &mut VecDeque<ReplicaId>) -> Option<ReplicaId> {
+        if replicas.len() > 1 {
+            for (at, replica) in replicas.iter().enumerate() {
+                if self.replication.is_responsive(*replica).await {
+                    return replicas.remove(at);
+                }
+            }
+        }
+        replicas.pop_front()
+    }
+}
+
+/// Whether running an operation at two replicas has the same effect as running it at one.
+fn is_idempotent(operation: &Operation) -> bool {
+    match operation {
+        Operation::Read(_) | Operation::Receipt(_) | Operation::Touch(_) | Operation::Revoke(_) => true,
+        Operation::Create(_) | Operation::Update(_) | Operation::Rotate(_) => false,
+    }
+}

@@ -1,0 +1,173 @@
+//! Session ids on their way from node to node. TLS protects the connection; sealed, an id is of no use either to
+//! whoever gets hold of what was decrypted.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use sojourn_base::env::{Rng, SharedRng};
+use sojourn_model::session::secret::SEPARATOR;
+use sojourn_proto::session::v1::pipeline_call::Call;
+use sojourn_proto::session::v1::pipeline_reply::Reply;
+
+const CONTEXT: &str = "sojourn 2026-12 session ids between nodes v1";
+
+const SALT_BYTES: usize = 24;
+
+/// Seals ids for nodes that have the same cluster key. A sealed id begins with [`SEPARATOR`], and no plain one does.
+#[derive(Clone)]
+pub struct IdSeal {
+    secret: [u8; 32],
+    rng: SharedRng,
+}
+
+impl IdSeal {
+    pub(crate) fn new(key_secret: &[u8; 32], rng: SharedRng) -> Self {
+        Self { secret: blake3::derive_key(CONTEXT, key_secret), rng }
+    }
+
+    /// Seals the ids of a call.
+    pub(crate) fn seal_call(&self, call: &mut Call) {
+        ids_of_call(call).for_each(|id| self.seal(id));
+    }
+
+    /// Opens the ids of a call. One that another key has sealed stays, and is refused like any other wrong id.
+    pub fn open_call(&self, call: &mut Call) {
+        ids_of_call(call).for_each(|id| self.open(id));
+    }
+
+    /// Seals the id that an answer gives out.
+    pub fn seal_reply(&self, reply: &mut Reply) {
+        id_of_reply(reply).into_iter().for_each(|id| self.seal(id));
+    }
+
+    /// Opens it.
+    pub(crate) fn open_reply(&self, reply: &mut Reply) {
+        id_of_reply(reply).into_iter().for_each(|id| self.open(id));
+    }
+
+    fn seal(&self, id: &mut String) {
+        if id.is_empty() {
+            return;
+        }
+        let salt: [u8; SALT_BYTES] = self.rng.with(|rng| rng.random());
+        let (Some(key), mut text) = (self.key(&salt), std::mem::take(id).into_bytes()) else { return };
+        if key.seal_in_place_append_tag(nonce(), Aad::empty(), &mut text).is_ok() {
+            *id = format!("{SEPARATOR}{}", URL_SAFE_NO_PAD.encode([&salt[..], &text].concat()));
+        }
+    }
+
+    fn open(&self, id: &mut String) {
+        let opened = || {
+            let bytes = URL_SAFE_NO_PAD.decode(id.strip_prefix(SEPARATOR)?).ok()?;
+            let (salt, text) = bytes.split_first_chunk::<SALT_BYTES>()?;
+            let mut text = text.to_vec();
+            let plain = self.key(salt)?.open_in_place(nonce(), Aad::empty(), &mut text).ok()?;
+            String::from_utf8(plain.to_vec()).ok()
+        };
+        if let Some(plain) = opened() {
+            *id = plain;
+        }
+    }
+
+    /// The key for one id. It seals nothing else, so that all of them can have the same nonce.
+    fn key(&self, salt: &[u8; SALT_BYTES]) -> Option<LessSafeKey> {
+        let key = blake3::keyed_hash(&self.secret, salt);
+        Some(LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key.as_bytes()).ok()?))
+    }
+}
+
+fn nonce() -> Nonce {
+    Nonce::assume_unique_for_key([0; NONCE_LEN])
+}
+
+fn ids_of_call(call: &mut Call) -> impl Iterator<Item = &mut String> {
+    let (one, several) = match call {
+        Call::Create(request) => (Some(&mut request.adopted_session_id), None),
+        Call::Get(request) => (Some(&mut request.session_id), None),
+        Call::Update(request) => (Some(&mut request.session_id), None),
+        Call::Touch(request) => (Some(&mut request.session_id), None),
+        Call::Rotate(request) => (Some(&mut request.session_id), None),
+        Call::Revoke(request) => (Some(&mut request.session_id), None),
+        Call::Receipt(request) => (Some(&mut request.session_id), None),
+        Call::BatchGet(request) => (None, Some(&mut request.session_ids)),
+    };
+    one.into_iter().chain(several.into_iter().flatten())
+}
+
+fn id_of_reply(reply: &mut Reply) -> Option<&mut String> {
+    match reply {
+        Reply::Create(made) => Some(&mut made.session_id),
+        Reply::Rotate(made) => Some(&mut made.session_id),
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+    use sojourn_proto::session::v1 as pb;
+
+    use super::*;
+
+    const ID: &str = "5vJ2m0cQ3yq8w1Z7xR4nK6tB9aE2hL0pD5sG8uF1iO3";
+
+    fn seal(secret: u8) -> IdSeal {
+        IdSeal::new(&[secret; 32], SharedRng::from_seed(secret.into()))
+    }
+
+    fn shows_id(message: &impl Message) -> bool {
+        message.encode_to_vec().windows(ID.len()).any(|bytes| bytes == ID.as_bytes())
+    }
+
+    #[test]
+    fn no_call_that_is_passed_on_shows_an_id_and_the_next_node_reads_all() {
+        let session_id = || ID.to_owned();
+        let calls = [
+            Call::Create(pb::CreateRequest { adopted_session_id: session_id(), ..Default::default() }),
+            Call::Get(pb::GetRequest { session_id: session_id(), ..Default::default() }),
+            Call::Update(pb::UpdateRequest { session_id: session_id(), ..Default::default() }),
+            Call::Touch(pb::TouchRequest { session_id: session_id(), ..Default::default() }),
+            Call::Rotate(pb::RotateRequest { session_id: session_id(), ..Default::default() }),
+            Call::Revoke(pb::RevokeRequest { session_id: session_id(), ..Default::default() }),
+            Call::Receipt(pb::ReceiptRequest { session_id: session_id(), ..Default::default() }),
+            Call::BatchGet(pb::BatchGetRequest { session_ids: vec![session_id(); 2], ..Default::default() }),
+        ];
+        for plain in calls {
+            let message = |call: &Call| pb::PipelineCall { call: Some(call.clone()), ..Default::default() };
+            let mut call = plain.clone();
+            seal(1).seal_call(&mut call);
+            assert!(shows_id(&message(&plain)) && !shows_id(&message(&call)));
+            let mut with_another_key = call.clone();
+            seal(2).open_call(&mut with_another_key);
+            assert_eq!(with_another_key, call);
+            seal(1).open_call(&mut call);
+            assert_eq!(call, plain);
+            seal(1).open_call(&mut call);
+            assert_eq!(call, plain, "a node of an earlier release sends it so");
+        }
+    }
+
+    #[test]
+    fn an_answer_that_gives_an_id_out_does_not_show_it() {
+        let session_id = || ID.to_owned();
+        for plain in [
+            Reply::Create(pb::CreateResponse { session_id: session_id(), ..Default::default() }),
+            Reply::Rotate(pb::RotateResponse { session_id: session_id(), ..Default::default() }),
+            Reply::Touch(pb::TouchResponse::default()),
+        ] {
+            let mut reply = plain.clone();
+            seal(1).seal_reply(&mut reply);
+            assert!(!shows_id(&pb::PipelineReply { id: 0, reply: Some(reply.clone()) }));
+            seal(1).open_reply(&mut reply);
+            assert_eq!(reply, plain);
+        }
+    }
+
+    #[test]
+    fn the_same_id_never_looks_the_same() {
+        let (seal, [mut one, mut other]) = (seal(1), [ID, ID].map(str::to_owned));
+        seal.seal(&mut one);
+        seal.seal(&mut other);
+        assert_ne!(one, other);
+    }
+}

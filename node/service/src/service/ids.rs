@@ -1,0 +1,147 @@
+//! Session ids as callers hold them: minting, and reading what is shown.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use sojourn_base::env::{Rng, SharedRng};
+use sojourn_base::status::{Failure, Reason};
+use sojourn_model::session::secret::{SECRET_BYTES, SEPARATOR, has_id_characters, secret_of_retry};
+
+/// Bytes of randomness in a minted id: 256 bits, 43 characters.
+const ID_BYTES: usize = 32;
+
+/// Longest session id, in bytes, without the secret of a rotation.
+const ID_BYTES_MAX: usize = 256;
+
+/// Shortest adopted id, in bytes: 22 characters of base64 hold 128 bits.
+const ADOPTED_ID_BYTES_MIN: usize = 22;
+
+/// Shortest idempotency key of a rotation, in bytes: whoever knows it and the old id is told the new one.
+const KEY_BYTES_MIN: usize = 16;
+
+/// An id that a caller shows: `<first id>`, or `<first id>~<secret in base64url>`.
+#[derive(Clone, Copy)]
+pub(super) struct ShownId<'a> {
+    /// Finds the session.
+    pub(super) first: &'a str,
+    /// Must be that of its last rotation.
+    pub(super) secret: Option<[u8; SECRET_BYTES]>,
+}
+
+/// Draws a new session id.
+#[must_use]
+pub(super) fn mint(rng: &SharedRng) -> String {
+    let bytes: [u8; ID_BYTES] = rng.with(|rng| rng.random());
+    URL_SAFE_NO_PAD.encode(bytes)
+}
+
+/// Reads an id that a caller shows. The id itself never appears in the failure.
+pub(super) fn parse(id: &str) -> Result<ShownId<'_>, Failure> {
+    let Some((first, secret)) = id.split_once(SEPARATOR) else {
+        check_characters("session_id", id, 1)?;
+        return Ok(ShownId { first: id, secret: None });
+    };
+    check_characters("session_id", first, 1)?;
+    let secret = URL_SAFE_NO_PAD.decode(secret).ok().and_then(|secret| secret.try_into().ok());
+    let allowed = "an ID that the cluster returned, with 22 base64url characters after the `~`";
+    let secret = secret.ok_or_else(|| Failure::field("session_id", allowed))?;
+    Ok(ShownId { first, secret: Some(secret) })
+}
+
+/// Whether a string has the form of a session ID.
+pub fn is_well_formed(id: &str) -> bool {
+    parse(id).is_ok()
+}
+
+/// The id that a rotation gives out.
+#[must_use]
+pub(super) fn rotated(first: &str, secret: &[u8; SECRET_BYTES]) -> String {
+    format!("{first}{SEPARATOR}{}", URL_SAFE_NO_PAD.encode(secret))
+}
+
+/// A secret for a new id: random, or, so that a retry gets the same one and nobody has to
+/// keep it, made from what only this call can show.
+pub(super) fn new_secret(
+    key_secret: &[u8; 32],
+    rng: &SharedRng,
+    namespace: &str,
+    shown_id: &str,
+    idempotency_key: &[u8],
+) -> Result<[u8; SECRET_BYTES], Failure> {
+    match idempotency_key.len() {
+        0 => Ok(rng.with(|rng| rng.random())),
+        KEY_BYTES_MIN.. => Ok(secret_of_retry(key_secret, namespace, shown_id, idempotency_key)),
+        short => {
+            let allowed = "unset, or 16 to 64 random bytes, in a request that rotates the session ID";
+            Err(Failure::field("options.idempotency_key", allowed).with("actual", short))
+        }
+    }
+}
+
+/// Checks an id that a caller brings.
+pub(super) fn check_adopted_id(id: &str, allowed: bool) -> Result<(), Failure> {
+    if !allowed {
+        let message = "this node does not accept externally generated session IDs (api.adopted_ids_allowed); \
+            leave adopted_session_id empty";
+        return Err(Failure::new(Reason::AdoptedIdRefused, message).with("field", "adopted_session_id"));
+    }
+    check_characters("adopted_session_id", id, ADOPTED_ID_BYTES_MIN)
+}
+
+fn check_characters(field: &str, id: &str, least: usize) -> Result<(), Failure> {
+    if (least..=ID_BYTES_MAX).contains(&id.len()) && has_id_characters(id.as_bytes()) {
+        return Ok(());
+    }
+    Err(Failure::field(
+        field,
+        &format!("{least} to {ID_BYTES_MAX} visible ASCII characters other than `{SEPARATOR}`"),
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn minted_ids_are_valid_and_differ() {
+        let rng = SharedRng::from_seed(1);
+        let (one, two) = (mint(&rng), mint(&rng));
+        assert_eq!(one.len(), 43);
+        assert_ne!(one, two);
+        assert!(parse(&one).is_ok() && check_adopted_id(&one, true).is_ok());
+    }
+
+    #[test]
+    fn a_rotated_id_is_the_first_one_and_a_secret() {
+        let first = mint(&SharedRng::from_seed(1));
+        let id = rotated(&first, &[0xfe; 16]);
+        assert_eq!(id.len(), 66);
+        let shown = parse(&id).unwrap_or_else(|_| panic!("refused"));
+        assert_eq!((shown.first, shown.secret), (first.as_str(), Some([0xfe; 16])));
+        assert!(parse(&first).is_ok_and(|shown| shown.secret.is_none()));
+        assert!(check_adopted_id(&id, true).is_err(), "an adopted id cannot look like a rotated one");
+    }
+
+    #[test]
+    fn bad_ids_are_refused_without_showing_them() {
+        let short = format!("first~{}", "A".repeat(21));
+        let other_form = format!("first~{}B", "A".repeat(21));
+        let twice = format!("first~{}~{}", "A".repeat(22), "A".repeat(22));
+        let no_first = format!("~{}", "A".repeat(22));
+        let rotated = [short.as_str(), &other_form, &twice, &no_first, "first~", "~"];
+        let plain = ["", "with space", "tab\t", "ümlaut", &"x".repeat(257)];
+        for id in plain.into_iter().chain(rotated) {
+            let Err(failure) = parse(id) else { panic!("taken: {id}") };
+            let error = failure.into_error();
+            assert_eq!(error.reason, "INVALID_FIELD");
+            assert_eq!(error.metadata["field"], "session_id");
+            assert!(id.len() < 2 || !format!("{error:?}").contains(id));
+        }
+    }
+
+    #[test]
+    fn adopted_ids_need_permission_and_length() {
+        let reason = |id: &str, allowed| check_adopted_id(id, allowed).unwrap_err().reason();
+        assert_eq!(reason(&"x".repeat(43), false), Reason::AdoptedIdRefused);
+        assert_eq!(reason("short", true), Reason::InvalidField);
+    }
+}

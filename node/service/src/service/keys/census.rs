@@ -1,0 +1,68 @@
+//! Statistics for monitoring, at a cost that does not grow with the number of keys.
+
+use std::collections::BTreeSet;
+
+use futures::future::try_join_all;
+use sojourn_base::status::Failure;
+use sojourn_model::session::{Partition, SessionView};
+
+use super::{Keys, Scanned};
+use crate::access::Role;
+use crate::service::Permit;
+
+/// An estimate stops after the partitions that bring it to this many records.
+const SAMPLE_RECORDS: u64 = 10_000;
+/// Partitions that are counted concurrently after the first one.
+const PARTITIONS_PER_STEP: u16 = 16;
+/// Records of each local partition that are examined for their namespace.
+const NAMESPACE_SAMPLE_RECORDS: usize = 32;
+
+/// The live keys of a namespace in this region.
+#[derive(Clone, Copy, Debug)]
+pub struct KeyCount {
+    pub keys: u64,
+    /// Keys with a TTL.
+    pub expiring: u64,
+}
+
+impl Keys {
+    /// Exact for up to [`SAMPLE_RECORDS`] records in the region, and extrapolated from whole partitions beyond that.
+    pub async fn estimate(&self, permit: &Permit<'_>) -> Result<KeyCount, Failure> {
+        permit.require(Role::Read)?;
+        self.check_ready()?;
+        let namespace = permit.namespace().into();
+        let partitions = Partition::global(self.coordinator.partition_count).0;
+        let mut sum = Scanned::default();
+        let mut counted = 0;
+        while counted < partitions && sum.examined < SAMPLE_RECORDS {
+            let end = partitions.min(counted.saturating_add(counted.clamp(1, PARTITIONS_PER_STEP)));
+            let counts =
+                (counted..end).map(|partition| self.count_partition(&namespace, Partition(partition)));
+            try_join_all(counts).await?.into_iter().for_each(|scanned| sum.extend(scanned));
+            counted = end;
+        }
+        let extrapolate = |count: u64| count * u64::from(partitions) / u64::from(counted.max(1));
+        Ok(KeyCount { keys: extrapolate(sum.keys()), expiring: extrapolate(sum.expiring) })
+    }
+
+    /// The namespaces in a sample of this node's records. It can miss one that has a very small share of them.
+    pub async fn sample_namespaces(&self) -> Result<BTreeSet<String>, Failure> {
+        let coordinator = &self.coordinator;
+        let partitions = (0..Partition::global(coordinator.partition_count).0).map(Partition);
+        let mut namespaces = BTreeSet::new();
+        for partition in partitions.filter(|partition| coordinator.router.is_here(*partition)) {
+            for (_, record) in coordinator.engine.scan(partition, None, NAMESPACE_SAMPLE_RECORDS).await? {
+                let view = SessionView::open(&record, &coordinator.decode_limits)?;
+                if !namespaces.contains(view.namespace()) {
+                    namespaces.insert(view.namespace().to_owned());
+                }
+            }
+        }
+        Ok(namespaces)
+    }
+
+    /// The memory that this node's cached records take, in bytes.
+    pub fn cache_bytes(&self) -> u64 {
+        self.coordinator.engine.stats().cache_bytes
+    }
+}

@@ -1,0 +1,107 @@
+//! The locks that transactions hold on keys at their owner.
+//!
+//! A transaction takes its keys in one global order, so there is no deadlock. A lock expires, because the node that runs
+//! the transaction may die. Only Redis writes respect these locks; replicated entries merge as concurrent writes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use sojourn_base::env::Clock;
+use sojourn_model::session::Key;
+use tokio::sync::Notify;
+
+/// How long a lock lasts unless its transaction renews it.
+pub(super) const LOCK_TIME: Duration = Duration::from_secs(2);
+const SHARDS: usize = 64;
+
+pub(super) struct Locks {
+    shards: Vec<Shard>,
+    clock: Arc<dyn Clock>,
+}
+
+#[derive(Default)]
+struct Shard {
+    holders: Mutex<BTreeMap<Key, Holder>>,
+    released: Notify,
+}
+
+#[derive(Clone, Copy)]
+struct Holder {
+    transaction: u64,
+    until: Duration,
+}
+
+impl Locks {
+    pub(super) fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { shards: (0..SHARDS).map(|_| Shard::default()).collect(), clock }
+    }
+
+    fn shard(&self, key: Key) -> &Shard {
+        &self.shards[usize::from(key.0[2]) % SHARDS]
+    }
+
+    /// Runs `write` while nobody else can lock or write the key. `None` if it is locked.
+    pub(super) fn if_unlocked<T>(&self, key: Key, write: impl FnOnce() -> T) -> Option<T> {
+        let holders = self.shard(key).holders.lock();
+        (!holders.contains_key(&key)).then(write)
+    }
+
+    /// Takes or renews a lock, and returns whether the transaction already held it.
+    ///
+    /// # Errors
+    /// Another transaction holds it, for at most this much longer.
+    pub(super) fn try_acquire(&self, key: Key, transaction: u64) -> Result<bool, Duration> {
+        let now = self.clock.monotonic();
+        let mut holders = self.shard(key).holders.lock();
+        match holders.get(&key).copied().filter(|_| !sojourn_model::injected_bug!(KeyLockIsIgnored)) {
+            Some(other) if other.transaction != transaction && now < other.until => Err(other.until - now),
+            before => {
+                holders.insert(key, Holder { transaction, until: now + LOCK_TIME });
+                Ok(before.is_some_and(|before| before.transaction == transaction))
+            }
+        }
+    }
+
+    pub(super) async fn acquire(&self, key: Key, transaction: u64) {
+        loop {
+            let released = self.shard(key).released.notified();
+            let Err(left) = self.try_acquire(key, transaction) else { return };
+            // Either way it is time to try again.
+            let _ = tokio::time::timeout(left, released).await;
+        }
+    }
+
+    pub(super) fn release(&self, keys: &[Key], transaction: u64) {
+        for key in keys {
+            let shard = self.shard(*key);
+            let mut holders = shard.holders.lock();
+            if holders.get(key).is_some_and(|holder| holder.transaction == transaction) {
+                holders.remove(key);
+                shard.released.notify_waiters();
+            }
+        }
+    }
+
+    /// Forgets the locks of transactions that never came back.
+    pub(super) fn remove_expired(&self) {
+        let now = self.clock.monotonic();
+        for shard in &self.shards {
+            shard.holders.lock().retain(|_, holder| now < holder.until);
+        }
+    }
+}
+
+/// Releases locks when it is dropped, so that an error or a timeout does not leave them until they expire.
+pub(super) struct Release<'a> {
+    pub(super) locks: &'a Locks,
+    pub(super) keys: &'a [Key],
+    pub(super) transaction: u64,
+}
+
+impl Drop for Release<'_> {
+    fn drop(&mut self) {
+        self.locks.release(self.keys, self.transaction);
+    }
+}

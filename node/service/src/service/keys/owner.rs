@@ -1,0 +1,309 @@
+//! The owner's side of an operation, whether it comes from a client of this node or from another node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use sojourn_base::status::{Failure, Reason};
+use sojourn_base::telemetry::DiscardRule;
+use sojourn_model::command::{Command, KeyAction, KeyWrite};
+use sojourn_model::session::{AuthBlock, Key, Partition, SessionView};
+use sojourn_replication::{MESSAGE_BYTES, Owner};
+
+use super::locks::Release;
+use super::record::version;
+use super::write::Applied;
+use super::{Keys, Scanned, Unacknowledged};
+use crate::coordinator::{Deadline, KeyPolicy};
+
+/// An operation on keys that have the same owner.
+#[derive(Clone, Debug)]
+pub(super) struct Request {
+    pub(super) namespace: Arc<str>,
+    /// Ascending, which is the order in which locks are taken.
+    pub(super) keys: Vec<Key>,
+    pub operation: Operation,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum Operation {
+    /// Locks the keys unless `transaction` is 0.
+    Read {
+        transaction: u64,
+        is_lookup: bool,
+    },
+    Commit(Commit),
+    /// Releases the locks of a transaction.
+    Abort {
+        transaction: u64,
+    },
+    /// Continues after the first of the keys, if there is one.
+    Scan {
+        partition: Partition,
+        records_max: usize,
+        wants_names: bool,
+    },
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Commit {
+    pub(super) transaction: u64,
+    /// For each key, the version of the record that the writer read.
+    pub(super) versions: Vec<u64>,
+    /// With the index of the key.
+    pub(super) writes: Vec<(usize, KeyWrite)>,
+    /// Other parts of the transaction are being applied, so it can no longer start over.
+    pub(super) is_decided: bool,
+}
+
+#[derive(Debug)]
+pub(super) enum Response {
+    /// The records of the first keys, at least one; empty for a key without a record.
+    Records(Vec<Bytes>),
+    Done,
+    Scanned(Scanned),
+    /// Nothing has changed: this is not the right node now.
+    NotOwner,
+    /// Nothing has changed: a key is locked, or has changed since it was read.
+    Conflict,
+}
+
+impl Keys {
+    pub(super) async fn serve(&self, request: Request, deadline: Deadline) -> Result<Response, Failure> {
+        let Request { namespace, keys, operation } = request;
+        match operation {
+            Operation::Read { transaction, is_lookup } => {
+                self.read(&namespace, &keys, transaction, is_lookup, deadline).await
+            }
+            Operation::Commit(commit) => self.commit(&namespace, &keys, commit, deadline).await,
+            Operation::Abort { transaction } => {
+                self.locks.release(&keys, transaction);
+                Ok(Response::Done)
+            }
+            Operation::Scan { partition, records_max, wants_names } => {
+                if !self.wait_for_leases(&[partition], false).await {
+                    return Ok(Response::NotOwner);
+                }
+                let after = keys.first().copied();
+                Ok(Response::Scanned(
+                    self.scan_here(&namespace, partition, after, records_max, wants_names).await?,
+                ))
+            }
+        }
+    }
+
+    fn partitions(&self, keys: &[Key]) -> Vec<Partition> {
+        let mut partitions: Vec<_> = keys.iter().map(|key| self.coordinator.engine.partition(key)).collect();
+        partitions.dedup();
+        partitions
+    }
+
+    /// Waits until this node may read or write the partitions. False if it would need a lease and is not their owner.
+    async fn wait_for_leases(&self, partitions: &[Partition], writes: bool) -> bool {
+        loop {
+            let changed = self.replication.region_changed();
+            {
+                let now = self.now();
+                let region = self.replication.region(now);
+                let is_allowed = |partition: &Partition| match writes {
+                    true => region.may_write(*partition, now),
+                    false => region.may_read(*partition, now),
+                };
+                if partitions.iter().all(is_allowed) {
+                    return true;
+                }
+                if partitions
+                    .iter()
+                    .any(|partition| !is_allowed(partition) && region.owner(*partition) != Owner::Here)
+                {
+                    return false;
+                }
+            }
+            // Looks again in time to keep the renewal going.
+            let _ = tokio::time::timeout(Duration::from_secs(1), changed).await;
+        }
+    }
+
+    async fn read(
+        &self,
+        namespace: &str,
+        keys: &[Key],
+        transaction: u64,
+        is_lookup: bool,
+        deadline: Deadline,
+    ) -> Result<Response, Failure> {
+        let partitions = self.partitions(keys);
+        let takes_locks = transaction != 0;
+        let release = Release { locks: &self.locks, keys: if takes_locks { keys } else { &[] }, transaction };
+        if is_lookup {
+            let policy = self.coordinator.key_policy(namespace).await?;
+            let asks_if_unknown = self.replication.region(self.now()).has_other_regions();
+            try_join_all(
+                keys.iter().map(|key| self.coordinator.look_up_key(*key, &policy, asks_if_unknown, deadline)),
+            )
+            .await?;
+        }
+        for key in release.keys {
+            self.locks.acquire(*key, transaction).await;
+        }
+        if !self.wait_for_leases(&partitions, takes_locks).await {
+            return Ok(Response::NotOwner);
+        }
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        for key in keys {
+            if bytes >= MESSAGE_BYTES {
+                break;
+            }
+            let record = self.coordinator.key_record(*key, deadline).await?;
+            bytes += record.len();
+            records.push(record);
+        }
+        // The commit or the abort releases them.
+        std::mem::forget(release);
+        Ok(Response::Records(records))
+    }
+
+    async fn commit(
+        &self,
+        namespace: &str,
+        keys: &[Key],
+        commit: Commit,
+        deadline: Deadline,
+    ) -> Result<Response, Failure> {
+        let Commit { transaction, versions, writes, is_decided } = commit;
+        let release = Release { locks: &self.locks, keys, transaction };
+        let policy = self.coordinator.key_policy(namespace).await?;
+        // A key that is created before the end of a flush would be flushed too.
+        let flush_ms = policy.settings().ended_before_ms.saturating_sub(self.coordinator.env.clock.wall_ms());
+        if flush_ms > 0 && !writes.is_empty() {
+            tokio::time::sleep(Duration::from_millis(flush_ms)).await;
+        }
+        if !self.wait_for_leases(&self.partitions(keys), true).await {
+            return Ok(Response::NotOwner);
+        }
+        let mut records = Vec::with_capacity(keys.len());
+        for (key, expected) in keys.iter().zip(versions) {
+            let Ok(was_held) = self.locks.try_acquire(*key, transaction) else {
+                return Ok(Response::Conflict);
+            };
+            let record =
+                self.coordinator.engine.read(*key).await?.map(|record| record.state).unwrap_or_default();
+            // Under the lock only a replicated entry can have changed it, and that counts as concurrent.
+            if !(is_decided && was_held)
+                && version(&record) != expected
+                && !sojourn_model::injected_bug!(CommitSkipsVersionCheck)
+            {
+                return Ok(Response::Conflict);
+            }
+            records.push(record);
+        }
+        let mut commands = Vec::with_capacity(writes.len());
+        let mut ended_logins = Vec::new();
+        for (index, mut write) in writes {
+            let (key, record) = keys.get(index).zip(records.get(index)).ok_or_else(super::wire::malformed)?;
+            let ended = self.update_listing(namespace, *key, record, &mut write, deadline).await?;
+            ended_logins.extend(ended.map(|auth| (*key, auth)));
+            commands.push((*key, Command::Key(write)));
+        }
+        drop(records);
+        let mut unacknowledged = Unacknowledged::default();
+        if let Some(rejected) = self.apply_all(&commands, &policy, is_decided, &mut unacknowledged).await? {
+            return Ok(rejected);
+        }
+        if commands.len() < keys.len() {
+            keys.iter().for_each(|key| self.note_unchanged(*key, &mut unacknowledged));
+        }
+        for (key, auth) in ended_logins {
+            self.coordinator.log_out_key(namespace, key, &auth, deadline).await;
+        }
+        drop(release);
+        self.acknowledge(unacknowledged).await?;
+        Ok(Response::Done)
+    }
+
+    /// Lists the key under its principal before the write, so that no live session is missing from a list. Returns the
+    /// login that the write ends.
+    async fn update_listing(
+        &self,
+        namespace: &str,
+        key: Key,
+        record: &Bytes,
+        write: &mut KeyWrite,
+        deadline: Deadline,
+    ) -> Result<Option<AuthBlock>, Failure> {
+        let coordinator = &self.coordinator;
+        let view = (!record.is_empty())
+            .then(|| SessionView::open(record, &coordinator.decode_limits))
+            .transpose()?;
+        let before = view.clone().map(SessionView::login).transpose()?.flatten();
+        let deadline_ms = match (&write.action, &view) {
+            (KeyAction::Begin(birth), _) => write.now_ms.saturating_add(birth.absolute_timeout_ms),
+            (_, view) => view.as_ref().map_or(0, SessionView::absolute_deadline_ms),
+        };
+        match (&mut write.changes.set_auth, &write.action, &view, before) {
+            (Some(auth), _, _, before) => {
+                let kept = before.as_ref().filter(|before| before.principal == auth.principal);
+                match (kept, &write.action) {
+                    // The same login continues, so it must still end with the logouts that it has not seen.
+                    (Some(kept), KeyAction::Begin(birth))
+                        if birth.succession == sojourn_model::command::Succession::Compaction =>
+                    {
+                        auth.clone_from(kept);
+                    }
+                    _ => coordinator.log_in_key(namespace, key, deadline_ms, auth, deadline).await?,
+                }
+                Ok(before.filter(|before| before.principal != auth.principal))
+            }
+            (None, KeyAction::Change, Some(view), Some(before)) => {
+                coordinator.keep_key_listed(key, view, &before.principal, deadline).await?;
+                Ok(None)
+            }
+            (None, _, _, before) => Ok(before),
+        }
+    }
+
+    /// Returns a response if nothing was applied and the sender is to try again.
+    async fn apply_all(
+        &self,
+        commands: &[(Key, Command)],
+        policy: &KeyPolicy,
+        is_decided: bool,
+        unacknowledged: &mut Unacknowledged,
+    ) -> Result<Option<Response>, Failure> {
+        let engine = &self.coordinator.engine;
+        let mut done = 0;
+        while let Some((next, command)) = commands.get(done) {
+            engine.prepare_write(*next, command).await?;
+            if !self.wait_for_leases(&[engine.partition(next)], true).await {
+                return if done == 0 { Ok(Some(Response::NotOwner)) } else { Err(partly_applied()) };
+            }
+            let mut now = self.now();
+            let region = self.replication.region(now);
+            while let Some((key, command)) =
+                commands.get(done).filter(|(key, _)| region.may_write(engine.partition(key), now))
+            {
+                match self.apply(*key, command, policy, unacknowledged)? {
+                    Applied::Done => {}
+                    Applied::Unprepared => break,
+                    Applied::Superseded if done == 0 && !is_decided => return Ok(Some(Response::Conflict)),
+                    Applied::Superseded => {
+                        self.coordinator.counters.redis().add_discarded(DiscardRule::Superseded)
+                    }
+                }
+                done += 1;
+                now = self.now();
+                unacknowledged.check_ownership(&region, now);
+            }
+        }
+        Ok(None)
+    }
+}
+
+pub(super) fn partly_applied() -> Failure {
+    Failure::new(
+        Reason::TimedOut,
+        "a key's owner changed during the write; the write may have been partially applied",
+    )
+}

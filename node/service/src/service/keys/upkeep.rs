@@ -1,0 +1,102 @@
+//! Background work for keys that live longer than the records that end them.
+//!
+//! A global logout or a flush does not touch the keys that it ends, and a logout is remembered for 100 to 200 days. A key
+//! without a TTL would come back after that, or never be collected. So owners turn such keys into tombstones or expired
+//! records once a day, and keep the live ones in their principal's list.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use sojourn_base::status::Failure;
+use sojourn_model::command::{Changes, KeyAction, KeyWrite, TtlChange};
+use sojourn_model::session::retention::RETENTION_MS;
+use sojourn_model::session::{Key, Liveness, Partition, SessionView};
+use sojourn_replication::Owner;
+
+use super::owner::{Commit, Operation, Request};
+use super::record::version;
+use super::{KeyStatus, Keys};
+
+const TICK: Duration = Duration::from_secs(60);
+/// The first pass comes soon after a start, so that nodes that restart daily run it too.
+const FIRST_PASS_TICK: u64 = 10;
+const TICKS_PER_PASS: u64 = 24 * 60;
+const PAGE_RECORDS: usize = 128;
+/// No transaction of a client has this number except by a chance of one in 2^64.
+const TRANSACTION: u64 = u64::MAX;
+
+impl Keys {
+    pub(super) fn start_upkeep(self: &Arc<Self>) {
+        let service = Arc::downgrade(self);
+        self.coordinator.env.spawn.spawn("keys.upkeep", Box::pin(keep_up(service)));
+    }
+
+    /// One pass over the partitions that this node owns.
+    pub(crate) async fn revalidate(&self) -> Result<(), Failure> {
+        for partition in (0..Partition::global(self.coordinator.partition_count).0).map(Partition) {
+            let mut after = None;
+            while self.owner_of(partition, 0) == Owner::Here {
+                let page = self.coordinator.engine.scan(partition, after, PAGE_RECORDS).await?;
+                for (key, record) in &page {
+                    self.revalidate_key(*key, record).await?;
+                }
+                let Some((last, _)) = page.last() else { break };
+                after = Some(*last);
+                tokio::task::yield_now().await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn revalidate_key(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
+        let coordinator = &self.coordinator;
+        let now_ms = coordinator.engine.trusted_wall_ms()?;
+        let view = SessionView::open(record, &coordinator.decode_limits)?;
+        let is_long_lived = view.expires_at_ms().saturating_sub(view.last_seen_ms()) > RETENTION_MS;
+        if !is_long_lived || view.liveness(now_ms) != Liveness::Live {
+            return Ok(());
+        }
+        let namespace: Arc<str> = view.namespace().into();
+        let policy = coordinator.key_policy(&namespace).await?;
+        let (action, ttl) = match coordinator.judge_key(key, record, &policy, now_ms).await? {
+            KeyStatus::LoggedOut => {
+                (KeyAction::Delete { namespace: namespace.clone(), raises_epoch: false }, TtlChange::Keep)
+            }
+            KeyStatus::Expired => (KeyAction::Change, TtlChange::Set(0)),
+            _ => {
+                let principal = view.clone().login()?.map(|auth| auth.principal).unwrap_or_default();
+                return coordinator.keep_key_listed(key, &view, &principal, self.deadline()).await;
+            }
+        };
+        let write =
+            KeyWrite { action, generation: view.generation(), now_ms, changes: Changes::default(), ttl };
+        let commit = Commit {
+            transaction: TRANSACTION,
+            versions: vec![version(record)],
+            writes: vec![(0, write)],
+            is_decided: false,
+        };
+        let request = Request { namespace, keys: vec![key], operation: Operation::Commit(commit) };
+        // After a conflict the key has new content, which the next pass judges.
+        coordinator.admitted(None, |deadline| self.serve(request, deadline)).await.map(drop)
+    }
+}
+
+async fn keep_up(service: Weak<Keys>) {
+    for tick in 0.. {
+        let Some(keys) = service.upgrade() else { return };
+        keys.locks.remove_expired();
+        if keys.load_format().await
+            && tick % TICKS_PER_PASS == FIRST_PASS_TICK
+            && let Err(failure) = keys.revalidate().await
+        {
+            sojourn_base::warn!(
+                reason = failure.reason().as_str(),
+                "the daily check of keys that have no TTL failed"
+            );
+        }
+        drop(keys);
+        tokio::time::sleep(TICK).await;
+    }
+}

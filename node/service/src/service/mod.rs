@@ -1,0 +1,85 @@
+//! The request service: the one path from a front end to the sessions of the cluster.
+//!
+//! It owns authorization, rate limits, in-flight limits, quotas, the audit log, request metrics, session IDs and
+//! forwarding. A front end decodes a request, obtains a [`Permit`], calls [`Service::attempt`] and, if that must wait,
+//! [`Service::resume`], and encodes the response. Requests about Redis keys take the same steps in [`keys`]. Protobuf
+//! appears only as the wire format between nodes, in `forward` and `keys::wire`.
+
+mod audit;
+mod batch;
+mod create;
+mod dispatch;
+pub mod forward;
+mod guard;
+mod ids;
+pub mod keys;
+mod metrics;
+mod request;
+mod sessions;
+mod target;
+
+use std::sync::Arc;
+
+pub use batch::BatchRead;
+pub(crate) use forward::IdSeal;
+pub use guard::Permit;
+pub use guard::required_role;
+pub use ids::is_well_formed;
+pub use request::{Malformed, Origin, Request, Response};
+pub use sessions::Wait;
+
+use sojourn_base::security::IdKeys;
+use sojourn_replication::Replication;
+
+use self::keys::{Keys, KeysParts};
+use self::target::IdSecrets;
+use crate::access::Access;
+use crate::coordinator::Coordinator;
+
+/// Serves the requests of all front ends.
+pub struct Service {
+    coordinator: Arc<Coordinator>,
+    replication: Arc<Replication>,
+    id_secrets: IdSecrets,
+    id_seal: IdSeal,
+    keys: Arc<Keys>,
+}
+
+impl Service {
+    /// `key_secret` is derived from the cluster key, and encrypts the session IDs of forwarded requests.
+    pub fn new(
+        coordinator: Arc<Coordinator>,
+        replication: Arc<Replication>,
+        access: Arc<Access>,
+        key_secret: &[u8; 32],
+        id_keys: &IdKeys,
+    ) -> Self {
+        let id_secrets = IdSecrets::new(id_keys.session_secrets());
+        let id_seal = IdSeal::new(key_secret, coordinator.env.rng.clone());
+        let keys = Keys::new(KeysParts {
+            coordinator: coordinator.clone(),
+            replication: replication.clone(),
+            access,
+            key_secret: *key_secret,
+            id_secrets: id_secrets.clone(),
+            id_seal: id_seal.clone(),
+        });
+        Self { coordinator, replication, id_secrets, id_seal, keys }
+    }
+
+    /// The part of the service for Redis keys.
+    #[must_use]
+    pub fn keys(&self) -> &Arc<Keys> {
+        &self.keys
+    }
+
+    /// Encrypts and decrypts the session IDs that travel between nodes.
+    pub fn id_seal(&self) -> &IdSeal {
+        &self.id_seal
+    }
+
+    /// This node's ID, as responses report it.
+    pub fn replica_id(&self) -> u32 {
+        self.coordinator.router.own().0.into()
+    }
+}

@@ -1,5 +1,0 @@
-//! PURE. Checks of what comes from outside, before anything is changed: from users (`limits`), and
-//! from other replicas or an export (`replicated`).
-
-pub(super) mod limits;
-pub(super) mod replicated;

@@ -1,0 +1,60 @@
+//! PURE. Which records have been evicted of late: what was read from the store before that may be outdated.
+
+use std::collections::VecDeque;
+
+use sojourn_model::session::Key;
+
+/// Keys that are remembered. What was read before all of them counts as outdated.
+const KEYS_MAX: usize = 1_024;
+
+/// The keys of evicted records, the newest last.
+#[derive(Debug, Default)]
+pub(super) struct Evicted {
+    keys: VecDeque<Key>,
+    /// How many there have been so far.
+    count: u64,
+}
+
+impl Evicted {
+    /// None yet, but those before a number are no longer known.
+    pub(super) fn starting_at(count: u64) -> Self {
+        Self { keys: VecDeque::new(), count }
+    }
+
+    pub(super) fn count(&self) -> u64 {
+        self.count
+    }
+
+    pub(super) fn add(&mut self, key: Key) {
+        if self.keys.len() == KEYS_MAX {
+            self.keys.pop_front();
+        }
+        self.keys.push_back(key);
+        self.count += 1;
+    }
+
+    /// Whether any of those after the first `count` may be one of the keys that `is_wanted` names.
+    pub(super) fn any_since(&self, count: u64, is_wanted: impl Fn(&Key) -> bool) -> bool {
+        let since = usize::try_from(self.count.saturating_sub(count)).unwrap_or(usize::MAX);
+        since > self.keys.len() || self.keys.iter().rev().take(since).any(is_wanted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_same_key_counts_as_long_as_it_is_remembered() {
+        let key = |number: u64| Key((u128::from(number) << 64).to_be_bytes());
+        let mut evicted = Evicted::starting_at(5);
+        assert!(!evicted.any_since(5, |_| true) && evicted.any_since(4, |_| false), "nobody knows");
+        for number in 0..KEYS_MAX as u64 {
+            evicted.add(key(number));
+        }
+        assert!(evicted.any_since(5, |it| *it == key(0)) && !evicted.any_since(6, |it| *it == key(0)));
+        evicted.add(key(7_000));
+        assert!(evicted.any_since(5, |_| false) && !evicted.any_since(6, |_| false));
+        assert_eq!(evicted.count(), 5 + KEYS_MAX as u64 + 1);
+    }
+}

@@ -1,0 +1,202 @@
+//! PURE. An ordered map of the keys of one partition.
+//!
+//! Keys are hashes, so they spread evenly, and the value of a key tells where it stands: in which sorted bucket, and about
+//! where in it. A look-up reads two or three cache lines, where a B-tree reads as many at each level. Scans, transfers and
+//! eviction need the order that a hash table lacks.
+//!
+//! Of a key only the first two bytes can be chosen by who chooses ids. That makes buckets longer, by at most 65 536
+//! divided by the number of partitions, and no answer wrong.
+
+use prefetch_index::prefetch_index;
+use sojourn_model::session::{Key, Partition};
+
+/// The mean length of buckets right after they were made. They are made anew at twice or a quarter of it.
+const BUCKET_ENTRIES: usize = 8;
+
+/// The keys of a partition, by their first eight bytes.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::engine) struct KeyRange {
+    first: u64,
+    /// How many leading bits they share.
+    prefix_bits: u32,
+}
+
+impl KeyRange {
+    /// The inverse of [`Key::partition`].
+    pub(in crate::engine) fn of(partition: Partition, count: u32) -> Self {
+        let is_global = partition == Partition::global(count);
+        let (prefix, prefix_bits) = if is_global { (u16::MAX, 16) } else { (partition.0, count.ilog2()) };
+        Self { first: u64::from(prefix).rotate_right(prefix_bits), prefix_bits }
+    }
+
+    /// How far into the range a key is, in units of 2^-64. Keys outside it are at its ends.
+    fn fraction(self, key: &Key) -> u64 {
+        let leading = (u128::from_be_bytes(key.0) >> 64) as u64;
+        leading.saturating_sub(self.first).min(u64::MAX >> self.prefix_bits) << self.prefix_bits
+    }
+}
+
+/// Which of `count` equal parts a fraction is in, and how far into that part.
+fn scale(fraction: u64, count: usize) -> (usize, u64) {
+    let scaled = u128::from(fraction) * count as u128;
+    ((scaled >> 64) as usize, scaled as u64)
+}
+
+/// See the module.
+#[derive(Debug)]
+pub(super) struct KeyMap<V> {
+    range: KeyRange,
+    /// At least one.
+    buckets: Vec<Vec<(Key, V)>>,
+    len: usize,
+}
+
+impl<V> KeyMap<V> {
+    pub(super) fn new(range: KeyRange) -> Self {
+        Self { range, buckets: vec![Vec::new()], len: 0 }
+    }
+
+    pub(super) fn range(&self) -> KeyRange {
+        self.range
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn get_mut(&mut self, key: &Key) -> Option<&mut V> {
+        let (bucket, at) = self.search(key);
+        Some(&mut self.buckets[bucket][at.ok()?].1)
+    }
+
+    /// Has the CPU load the entries among which a key most likely is.
+    pub(super) fn prefetch(&self, key: &Key) {
+        let (bucket, fraction) = scale(self.range.fraction(key), self.buckets.len());
+        let entries = &self.buckets[bucket];
+        let (at, _) = scale(fraction, entries.len());
+        (at.saturating_sub(2)..at + 4).for_each(|near| prefetch_index(entries, near));
+    }
+
+    pub(super) fn get_or_insert_with(&mut self, key: Key, value: impl FnOnce() -> V) -> &mut V {
+        if self.len > 2 * BUCKET_ENTRIES * self.buckets.len() {
+            self.rebuild();
+        }
+        let (bucket, at) = self.search(&key);
+        let bucket = &mut self.buckets[bucket];
+        let at = at.unwrap_or_else(|at| {
+            // Spare room would be paid for by each session.
+            bucket.reserve_exact(1);
+            bucket.insert(at, (key, value()));
+            self.len += 1;
+            at
+        });
+        &mut bucket[at].1
+    }
+
+    pub(super) fn remove(&mut self, key: &Key) -> Option<V> {
+        let (bucket, at) = self.search(key);
+        let (_, value) = self.buckets[bucket].remove(at.ok()?);
+        self.buckets[bucket].shrink_to_fit();
+        self.len -= 1;
+        if self.len < BUCKET_ENTRIES / 4 * (self.buckets.len() - 1) {
+            self.rebuild();
+        }
+        Some(value)
+    }
+
+    /// The entries after a key, ascending.
+    pub(super) fn after(&self, key: Option<Key>) -> impl Iterator<Item = &(Key, V)> {
+        let (bucket, at) = self.place_after(key);
+        self.buckets[bucket..].iter().flatten().skip(at)
+    }
+
+    /// As [`Self::after`].
+    pub(super) fn after_mut(&mut self, key: Option<Key>) -> impl Iterator<Item = (&Key, &mut V)> {
+        let (bucket, at) = self.place_after(key);
+        self.buckets[bucket..].iter_mut().flatten().skip(at).map(|(key, value)| (&*key, value))
+    }
+
+    fn place_after(&self, key: Option<Key>) -> (usize, usize) {
+        let (bucket, at) = key.map_or((0, Err(0)), |key| self.search(&key));
+        (bucket, at.map_or_else(|at| at, |at| at + 1))
+    }
+
+    /// The bucket of a key, and its place there as a binary search gives it.
+    fn search(&self, key: &Key) -> (usize, Result<usize, usize>) {
+        let (bucket, fraction) = scale(self.range.fraction(key), self.buckets.len());
+        let entries = &self.buckets[bucket];
+        if entries.len() > 8 * BUCKET_ENTRIES {
+            return (bucket, entries.binary_search_by(|(held, _)| held.cmp(key)));
+        }
+        let (mut at, _) = scale(fraction, entries.len());
+        while at > 0 && entries[at].0 > *key {
+            at -= 1;
+        }
+        while entries.get(at).is_some_and(|(held, _)| held < key) {
+            at += 1;
+        }
+        (bucket, if entries.get(at).is_some_and(|(held, _)| held == key) { Ok(at) } else { Err(at) })
+    }
+
+    fn rebuild(&mut self) {
+        let (range, count) = (self.range, (self.len / BUCKET_ENTRIES).max(1));
+        let mut entries = std::mem::take(&mut self.buckets).into_iter().flatten().peekable();
+        let fill = |bucket| {
+            let next = || entries.next_if(|(key, _)| scale(range.fraction(key), count).0 == bucket);
+            std::iter::from_fn(next).collect::<Box<[_]>>().into_vec()
+        };
+        self.buckets = (0..count).map(fill).collect();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn it_answers_as_an_ordered_map_whatever_the_keys(
+            keys in prop::collection::vec(any::<u128>(), 0..300),
+            crowding_bits in prop_oneof![Just(0), 0..128_u32],
+            partition in 0..3_u16,
+        ) {
+            let keys: Vec<Key> = keys.iter().map(|key| Key((key >> crowding_bits).to_be_bytes())).collect();
+            let (mut map, mut model) = (KeyMap::new(KeyRange::of(Partition(partition), 2)), BTreeMap::new());
+            for (step, key) in keys.iter().chain(&keys).enumerate() {
+                if step < keys.len() {
+                    prop_assert_eq!(map.get_or_insert_with(*key, || step), model.entry(*key).or_insert(step));
+                } else {
+                    prop_assert_eq!(map.remove(key), model.remove(key));
+                }
+                let other = keys[step * 7 % keys.len()];
+                prop_assert_eq!(map.get_mut(&other), model.get_mut(&other));
+                let expected = model.range_mut(other..).filter(|(key, _)| **key != other);
+                prop_assert!(map.after_mut(Some(other)).take(20).eq(expected.take(20)));
+                prop_assert_eq!(map.len(), model.len());
+                if step % 50 == 0 {
+                    prop_assert!(map.after(None).copied().eq(model.clone()));
+                }
+            }
+            prop_assert_eq!(map.buckets.len(), 1);
+        }
+    }
+
+    #[test]
+    fn real_keys_fill_the_buckets_of_their_partition_evenly() {
+        let names = || (0..8_000).map(|number| number.to_string());
+        let sessions = names().map(|name| Key::derive(&[1; 32], "shop", &name));
+        let keys: Vec<Key> =
+            sessions.chain(names().map(|name| Key::global(&[1; 32], "user", &[&name]))).collect();
+        for (partition, count) in [(0, 1), (1, 1), (0, 8), (5, 8), (7, 8), (8, 8)] {
+            let mut map = KeyMap::new(KeyRange::of(Partition(partition), count));
+            for key in keys.iter().filter(|key| key.partition(count) == Partition(partition)) {
+                map.get_or_insert_with(*key, || ());
+            }
+            assert!(map.len() > 800 && map.buckets.iter().all(|bucket| bucket.len() < 5 * BUCKET_ENTRIES));
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! PURE. Removes retired origins from a partition's vectors; see `session/retired.rs`.
+
+use sojourn_model::session::{Origin, Retired, VersionVector};
+
+use super::Vectors;
+use crate::engine::codec::{Malformed, Reader, put_vector};
+
+/// Retired origins whose last sequence number is remembered, where that is needed at all.
+const LAST_SEQS_MAX: usize = 512;
+
+impl Vectors {
+    pub(in crate::engine) fn retired(&self) -> &Retired {
+        &self.retired
+    }
+
+    /// Retires origins, and returns whether anything has changed. The records must contain all their writes.
+    ///
+    /// With `keeps_last_seqs`, [`Self::normalize`] can still tell a write that was lost from one that was retired.
+    pub(in crate::engine) fn retire(&mut self, floors: &Retired, keeps_last_seqs: bool) -> bool {
+        let before = self.retired.clone();
+        let is_exact = before.agrees(&self.contiguous, floors);
+        self.retired.merge(floors);
+        if self.retired == before {
+            return false;
+        }
+        for (origin, _) in self.seen().dots.into_iter().filter(|(origin, _)| self.retired.contains(*origin)) {
+            self.early.remove_up_to(origin, u64::MAX);
+            self.skipped.remove_up_to(origin, u64::MAX);
+            if let Some(last) = self.contiguous.dots.remove(&origin).filter(|_| keeps_last_seqs && is_exact) {
+                self.last_seqs.dots.insert(origin, last);
+            }
+        }
+        while self.last_seqs.dots.len() > LAST_SEQS_MAX {
+            // Incarnations grow by about the same step on every node, so the lowest is among the oldest.
+            let oldest = self.last_seqs.dots.keys().copied().min_by_key(|origin| origin.incarnation);
+            oldest.and_then(|oldest| self.last_seqs.dots.remove(&oldest));
+        }
+        self.refused.retain(|dot, _| !self.retired.contains(dot.origin));
+        self.contiguous.dots.insert(Origin::RETIRED, self.retired.entries());
+        true
+    }
+
+    /// Replaces the retired origins of a vector by [`Origin::RETIRED`], so that it can be compared with other replicas'.
+    /// With `only_known`, a write stays unless it is known to be among the retired ones.
+    pub(in crate::engine) fn normalize(&self, vector: &mut VersionVector, only_known: bool) {
+        let before = vector.dots.len();
+        vector.dots.retain(|origin, seq| {
+            !self.retired.contains(*origin) || only_known && self.last_seqs.get(origin) < *seq
+        });
+        if vector.dots.len() < before {
+            let entries = vector.dots.entry(Origin::RETIRED).or_default();
+            *entries = self.retired.entries().max(*entries);
+        }
+    }
+
+    pub(in crate::engine::partition) fn encode_retired(&self, out: &mut Vec<u8>) {
+        put_vector(out, &self.retired.to_vector());
+        put_vector(out, &self.last_seqs);
+    }
+
+    pub(in crate::engine::partition) fn decode_retired(
+        &mut self,
+        reader: &mut Reader,
+    ) -> Result<(), Malformed> {
+        self.retired = Retired::from_vector(&reader.vector()?);
+        self.last_seqs = reader.vector()?;
+        Ok(())
+    }
+}

@@ -1,0 +1,236 @@
+//! Merges log entries of other replicas.
+//!
+//! A refused entry changes no record, is never logged, confirmed, passed on or served. Still the
+//! version vector counts it as received, once its origin and number are valid. Otherwise peers
+//! would send every later write of that origin again for ever, and causal tokens that name those
+//! writes would wait in vain. The refused dot is remembered, so that an intact copy of the entry
+//! from another peer is still taken, and the full state of its session is requested.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use sojourn_model::session::{Dot, Partition, Session};
+use sojourn_model::validate::replicated::{Own, newest_hlc, validate_fragment};
+
+use super::merge::Merged;
+use crate::engine::Engine;
+use crate::engine::error::EngineError;
+use crate::engine::log::LogEntry;
+use crate::engine::partition::vectors::Added;
+use crate::engine::partition::{Loaded, PartitionState};
+use crate::engine::shared::{Cell, Shared};
+
+/// A remote entry that was refused. No record has changed; do not pass it on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refused {
+    /// The entry's partition.
+    pub partition: Partition,
+    /// The entry's dot.
+    pub dot: Dot,
+    /// Why, for the log.
+    pub reason: String,
+}
+
+/// What has become of remote entries.
+#[derive(Debug, Default)]
+pub struct Applied {
+    /// Entries that are held now: new ones and those held before. Confirm these.
+    pub present: Vec<(Partition, Dot)>,
+    /// The new ones, in the order given: pass these on.
+    pub new: Vec<Arc<LogEntry>>,
+    /// Malformed or invalid entries.
+    pub refused: Vec<Refused>,
+    /// How many entries are stamped too far ahead. The engine applies them by itself once they are
+    /// due; confirm them then, not now.
+    pub held: usize,
+    /// How many entries found no room here; gossip brings them again.
+    pub dropped: usize,
+}
+
+/// What has become of one entry.
+enum Outcome {
+    New(Arc<LogEntry>),
+    Known,
+    Deferred {
+        due_ms: u64,
+    },
+    Dropped,
+    Refused(String),
+    /// The record must be read from the store first.
+    Cold {
+        evictions: u64,
+    },
+}
+
+impl Engine {
+    /// Merges remote entries. They may come in any order, repeatedly, and with others missing.
+    ///
+    /// # Errors
+    /// [`EngineError::NotReady`] or [`EngineError::Store`] if the disk fails; entries before that
+    /// one are applied, and applying all again is harmless.
+    pub async fn apply(&self, entries: Vec<LogEntry>) -> Result<Applied, EngineError> {
+        self.shared.apply(entries).await
+    }
+
+    /// Waits until everything appended to the log so far survives a power loss.
+    ///
+    /// # Errors
+    /// [`EngineError::NotReady`] if a sync failed or the engine stopped.
+    pub async fn synced(&self) -> Result<(), EngineError> {
+        match self.shared.log.newest() {
+            Some(block) => self.shared.log.synced(block).await,
+            None => Ok(()),
+        }
+    }
+}
+
+impl Shared {
+    pub(in crate::engine) async fn apply(
+        self: &Arc<Self>,
+        entries: Vec<LogEntry>,
+    ) -> Result<Applied, EngineError> {
+        let mut applied = Applied::default();
+        for entry in entries {
+            self.wait_for_room().await?;
+            let (partition, cell) = self.cell_of(&entry.key)?;
+            let dot = entry.dot();
+            match self.apply_entry(cell, entry, &mut applied).await? {
+                Outcome::New(entry) => {
+                    cell.advanced.notify_waiters();
+                    applied.new.push(entry);
+                    applied.present.push((partition, dot));
+                }
+                Outcome::Known => applied.present.push((partition, dot)),
+                Outcome::Refused(reason) => {
+                    cell.advanced.notify_waiters();
+                    self.jumped();
+                    applied.refused.push(Refused { partition, dot, reason });
+                }
+                Outcome::Dropped => applied.dropped += 1,
+                Outcome::Deferred { .. } | Outcome::Cold { .. } => {}
+            }
+            self.evict_from(cell);
+        }
+        Ok(applied)
+    }
+
+    async fn apply_entry(
+        self: &Arc<Self>,
+        cell: &Cell,
+        entry: LogEntry,
+        applied: &mut Applied,
+    ) -> Result<Outcome, EngineError> {
+        let mut loaded = None;
+        loop {
+            match self.with(cell, |state| self.merge_entry(state, &entry, loaded.as_ref()))? {
+                Outcome::Cold { evictions } => loaded = Some(self.load(entry.key, evictions).await?),
+                Outcome::Deferred { due_ms } => {
+                    let is_deferred = self.deferred.lock().add(due_ms, entry, self.config.held_bytes_max);
+                    self.deferred_added.notify_one();
+                    *(if is_deferred { &mut applied.held } else { &mut applied.dropped }) += 1;
+                    return Ok(Outcome::Deferred { due_ms });
+                }
+                done => return Ok(done),
+            }
+        }
+    }
+
+    fn merge_entry(
+        &self,
+        partition: &mut PartitionState,
+        entry: &LogEntry,
+        loaded: Option<&Loaded>,
+    ) -> Result<Outcome, EngineError> {
+        let dot = entry.dot();
+        // An entry of a retired origin is a late duplicate, or comes from a node that started from an old snapshot. In
+        // that case it is not stored here, so it must not be confirmed.
+        if partition.leftovers().is_some() || partition.vectors.retired().contains(dot.origin) {
+            return Ok(Outcome::Dropped);
+        }
+        if partition.vectors.contains(dot) {
+            return Ok(Outcome::Known);
+        }
+        // This node's own writes come back from peers if it released the partition and got it back.
+        // Any other entry with its origin is forged.
+        let is_invented = dot.origin == self.origin() && dot.seq > partition.last_given(&dot.origin);
+        if dot.seq == 0 || is_invented || dot.origin.replica.0 == 0 {
+            return Ok(Outcome::Refused("the entry has an invalid origin or sequence number".into()));
+        }
+        if !partition.vectors.has_room_for(dot) {
+            return Ok(Outcome::Dropped);
+        }
+        let fragment = match self.validated(partition, entry) {
+            Ok(fragment) => fragment,
+            Err(_) if sojourn_model::injected_bug!(PoisonIsPassedOn) => {
+                return Ok(Outcome::New(Arc::new(entry.clone())));
+            }
+            Err(reason) => return Ok(self.refuse(partition, entry, reason)),
+        };
+        let now_ms = self.env.clock.wall_ms();
+        let hlc = newest_hlc(&fragment);
+        if self.clock.lock().observe(hlc, now_ms, self.config.clock_offset_max_ms).is_err() {
+            let due_ms = (hlc >> 16).saturating_sub(self.config.clock_offset_max_ms);
+            return Ok(Outcome::Deferred { due_ms });
+        }
+        if let Some(patch) = self.patch_for(partition, &entry.key, &fragment) {
+            let apply =
+                |partition: &mut PartitionState| self.apply_patch(partition, entry.key, patch, &fragment);
+            return self.log_entry(partition, entry, hlc, apply);
+        }
+        let change = match self.merge_into(partition, entry.key, fragment, loaded, now_ms) {
+            Ok(Merged::Cold { evictions }) => return Ok(Outcome::Cold { evictions }),
+            // An entry that changes nothing is logged all the same, or its origin's numbers would
+            // have a gap.
+            Ok(Merged::Unchanged | Merged::TooLate) => None,
+            Ok(Merged::Changed(change)) => Some(change),
+            Err(error) => return Ok(self.refuse(partition, entry, error.to_string())),
+        };
+        self.log_entry(partition, entry, hlc, |partition| {
+            if let Some(change) = change {
+                self.apply_change(partition, entry.key, change);
+            }
+        })
+    }
+
+    /// Appends an entry to the log; only then `apply` changes its record.
+    fn log_entry(
+        &self,
+        partition: &mut PartitionState,
+        entry: &LogEntry,
+        hlc: u64,
+        apply: impl FnOnce(&mut PartitionState),
+    ) -> Result<Outcome, EngineError> {
+        let (dot, block) = (entry.dot(), self.log.append(entry.view(), hlc, u64::MAX)?);
+        if partition.vectors.add(dot) != Added::New {
+            return Ok(Outcome::Known);
+        }
+        partition.index.add(dot, block);
+        partition.logged(block);
+        apply(partition);
+        Ok(Outcome::New(Arc::new(entry.clone())))
+    }
+
+    /// Decodes and validates an entry's fragment.
+    fn validated(&self, partition: &PartitionState, entry: &LogEntry) -> Result<Session, String> {
+        let fragment = Session::decode(&entry.fragment, &self.decode).map_err(|error| error.to_string())?;
+        if sojourn_model::injected_bug!(PoisonIsApplied) {
+            return Ok(fragment);
+        }
+        validate_fragment(&fragment, entry.dot(), self.own(partition)).map_err(|error| error.to_string())?;
+        Ok(fragment)
+    }
+
+    fn refuse(&self, partition: &mut PartitionState, entry: &LogEntry, reason: String) -> Outcome {
+        self.counters.refused_entries.fetch_add(1, Ordering::Relaxed);
+        partition.vectors.refuse(entry.dot(), self.env.clock.wall_ms());
+        partition.touch_metadata();
+        self.partial_keys.push(entry.key);
+        Outcome::Refused(reason)
+    }
+
+    /// This node's own writes in a partition, to validate what peers say of them.
+    pub(super) fn own(&self, partition: &PartitionState) -> Own {
+        let origin = self.origin();
+        Own { origin, seq: partition.last_given(&origin) }
+    }
+}

@@ -1,0 +1,56 @@
+//! Remote entries whose timestamps are too far ahead of this node's clock, until they are due.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use sojourn_model::session::Origin;
+
+use crate::engine::Engine;
+use crate::engine::log::LogEntry;
+
+/// Bounded in bytes. An entry that finds no room is dropped, and gossip brings it again.
+#[derive(Debug, Default)]
+pub(in crate::engine) struct Deferred {
+    by_due_ms: BTreeMap<u64, Vec<LogEntry>>,
+    bytes: usize,
+}
+
+impl Engine {
+    /// The origins of entries that wait until their timestamps are due.
+    #[must_use]
+    pub fn deferred_origins(&self) -> BTreeSet<Origin> {
+        self.shared.deferred.lock().by_due_ms.values().flatten().map(|entry| entry.origin).collect()
+    }
+}
+
+impl Deferred {
+    /// Adds an entry unless it is there already. False if there is no room for it.
+    pub(super) fn add(&mut self, due_ms: u64, entry: LogEntry, bytes_max: usize) -> bool {
+        let due = self.by_due_ms.entry(due_ms).or_default();
+        if due.contains(&entry) {
+            return true;
+        }
+        if self.bytes + entry.bytes() > bytes_max {
+            return false;
+        }
+        self.bytes += entry.bytes();
+        due.push(entry);
+        true
+    }
+
+    /// Removes and returns the entries that are due.
+    pub(in crate::engine) fn take_due(&mut self, now_ms: u64) -> Vec<LogEntry> {
+        let later = self.by_due_ms.split_off(&now_ms.saturating_add(1));
+        let due = std::mem::replace(&mut self.by_due_ms, later);
+        let entries: Vec<_> = due.into_values().flatten().collect();
+        self.bytes -= entries.iter().map(LogEntry::bytes).sum::<usize>();
+        entries
+    }
+
+    pub(in crate::engine) fn is_empty(&self) -> bool {
+        self.by_due_ms.is_empty()
+    }
+
+    pub(in crate::engine) fn bytes(&self) -> usize {
+        self.bytes
+    }
+}

@@ -1,0 +1,222 @@
+//! Test fixtures that run engines on a simulated disk with a manual clock.
+
+#![allow(missing_docs, clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "test support")]
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use sojourn_base::env::{Clock, Environment, SharedRng, Spawn, TcpNetwork, TokioSpawn};
+use sojourn_model::session::{Origin, ReplicaId, Session, Value, ValueKind, VersionVector};
+
+use super::*;
+use crate::store::{Crash, SealedStore, SimDisk, Store};
+
+pub const START_MS: u64 = 1_800_000_000_000;
+
+pub struct TestClock(pub AtomicU64);
+
+impl Clock for TestClock {
+    fn wall_ms(&self) -> u64 {
+        self.0.load(Ordering::Relaxed)
+    }
+
+    fn monotonic(&self) -> Duration {
+        Duration::from_millis(self.wall_ms())
+    }
+}
+
+/// Disk work runs at once, so that a crash leaves nothing under way.
+pub struct TestSpawn;
+
+impl Spawn for TestSpawn {
+    fn spawn(&self, name: &'static str, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        TokioSpawn.spawn(name, task);
+    }
+
+    fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        work();
+    }
+}
+
+/// Disk work waits until it is told to run.
+#[derive(Default)]
+pub struct HeldSpawn(pub Mutex<Vec<Box<dyn FnOnce() + Send>>>);
+
+impl HeldSpawn {
+    pub fn release(&self) {
+        let held = std::mem::take(&mut *self.0.lock());
+        held.into_iter().for_each(|work| work());
+    }
+}
+
+impl Spawn for HeldSpawn {
+    fn spawn(&self, name: &'static str, task: Pin<Box<dyn Future<Output = ()> + Send>>) {
+        TokioSpawn.spawn(name, task);
+    }
+
+    fn blocking(&self, work: Box<dyn FnOnce() + Send>) {
+        self.0.lock().push(work);
+    }
+}
+
+pub struct Node {
+    pub disk: SimDisk,
+    pub clock: Arc<TestClock>,
+    pub replica: u16,
+    pub config: EngineConfig,
+}
+
+impl Node {
+    pub fn new(replica: u16) -> Self {
+        let config = EngineConfig {
+            partition_count: 2,
+            block_bytes_max: 1_024,
+            base_bytes_min: 100,
+            ..EngineConfig::default()
+        };
+        Self { disk: SimDisk::new(), clock: Arc::new(TestClock(AtomicU64::new(START_MS))), replica, config }
+    }
+
+    pub fn open(&self) -> Arc<Engine> {
+        self.open_on(Arc::new(self.disk.open()))
+    }
+
+    pub fn open_sealed(&self) -> Arc<Engine> {
+        let rng = SharedRng::from_seed(1);
+        self.open_on(Arc::new(SealedStore::open(Arc::new(self.disk.open()), &[7; 32], &rng).unwrap()))
+    }
+
+    pub fn open_on(&self, store: Arc<dyn Store>) -> Arc<Engine> {
+        self.open_with(store, Arc::new(TestSpawn))
+    }
+
+    pub fn open_with(&self, store: Arc<dyn Store>, spawn: Arc<dyn Spawn>) -> Arc<Engine> {
+        let env = Environment {
+            clock: self.clock.clone(),
+            rng: SharedRng::from_seed(1),
+            network: Arc::new(TcpNetwork),
+            spawn,
+        };
+        let engine = Engine::open(store, self.config.clone(), env).unwrap();
+        engine.set_replica(ReplicaId(self.replica));
+        engine.start();
+        engine
+    }
+
+    pub fn crash(&self, engine: Arc<Engine>) -> Arc<Engine> {
+        drop(engine);
+        self.disk.crash(Crash::Clean);
+        self.open()
+    }
+}
+
+pub fn pass(node: &Node, ms: u64) {
+    node.clock.0.fetch_add(ms, Ordering::Relaxed);
+}
+
+/// Lets the engine remove what is over.
+pub fn agree(engine: &Engine) {
+    engine.set_clock(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
+}
+
+pub fn key(number: u8) -> Key {
+    Key([number; 16])
+}
+
+pub fn create() -> Command {
+    Command::Create(Create {
+        namespace: "web".into(),
+        idle_timeout_ms: 1_800_000,
+        absolute_timeout_ms: 3_600_000,
+        changes: Changes::default(),
+    })
+}
+
+pub fn set(name: &str, value: &str) -> Command {
+    let value = Value { kind: ValueKind::Text, bytes: Bytes::copy_from_slice(value.as_bytes()) };
+    let changes = Changes { set_attributes: vec![(name.into(), value)], ..Changes::default() };
+    Command::Update(Update { changes, ..Update::default() })
+}
+
+pub fn revoke() -> Command {
+    Command::Revoke { reason: "logout".into() }
+}
+
+pub fn count(amount: i64) -> Command {
+    let changes = Changes { add_counters: vec![("n".into(), amount)], ..Changes::default() };
+    Command::Update(Update { changes, ..Update::default() })
+}
+
+pub fn synced() -> ExecuteOptions {
+    ExecuteOptions { durability: Durability::Synced, ..ExecuteOptions::default() }
+}
+
+/// Of single records, with what is in each and nothing else.
+pub fn exactly(vector: VersionVector) -> Covered {
+    Covered::EachRecord { whole: vector.clone(), seen: vector }
+}
+
+/// Of all records of a partition, with nothing in them beyond it.
+pub fn all_of(vector: VersionVector) -> Covered {
+    Covered::Partition { whole: vector.clone(), seen: vector }
+}
+
+/// With nothing ahead of what is held, and nothing for certain.
+pub fn unknown() -> Covered {
+    Covered::Unknown { seen: VersionVector::new() }
+}
+
+pub async fn run(engine: &Engine, number: u8, command: Command) -> Result<Committed, EngineError> {
+    engine.execute(key(number), command, &ExecuteOptions::default()).await
+}
+
+pub async fn attribute(engine: &Engine, number: u8, name: &str) -> Option<Bytes> {
+    let record = engine.read(key(number)).await.unwrap()?;
+    let session = Session::decode(&record.state, &engine.shared.decode).unwrap();
+    session.body()?.attributes.get(name)?.value().map(|value| value.bytes.clone())
+}
+
+pub async fn recomputed(engine: &Engine, partition: Partition) -> PartitionDigest {
+    let records = engine.scan(partition, None, 1_000).await.unwrap();
+    PartitionDigest::of(records.iter().map(|(key, state)| (key, state.as_ref())))
+}
+
+pub async fn all_entries(engine: &Engine) -> Vec<LogEntry> {
+    let mut entries = Vec::new();
+    for partition in [Partition(0), Partition(1)] {
+        for origin in engine.vector(partition).dots.keys() {
+            let mut seq = 0;
+            loop {
+                let page = engine.entries_after(partition, *origin, seq, 2_000).await.unwrap();
+                let Some(last) = page.last() else { break };
+                assert!(page.iter().map(|entry| entry.seq).eq(seq + 1..=last.seq), "a hole");
+                seq = last.seq;
+                entries.extend(page);
+            }
+        }
+    }
+    entries
+}
+
+impl Engine {
+    /// One page of one origin's entries. An error if the log is truncated.
+    pub async fn entries_after(
+        &self,
+        partition: Partition,
+        origin: Origin,
+        after: u64,
+        bytes_max: usize,
+    ) -> Result<Vec<LogEntry>, &'static str> {
+        let page = self.read_log(&[LogRange { partition, origin, after, until: u64::MAX }], bytes_max).await;
+        if page.entries.is_empty() && !page.truncated.is_empty() {
+            Err("truncated")
+        } else {
+            Ok(page.entries)
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! Tests of the engine as a whole, on a simulated disk.
+
+mod ahead;
+mod catch_up;
+mod clock;
+mod convergence;
+mod deltas;
+mod disk;
+mod follow;
+mod idle;
+mod local;
+mod release;
+mod remote;
+mod retire;
+mod rollback;
+
+use std::future::Future;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use sojourn_base::env::{Spawn, TokioSpawn};
+use sojourn_model::session::{
+    DecodeLimits, Dot, Origin, ReplicaId, Retired, Session, SessionView, VersionVector,
+};
+
+use super::testing::*;
+use super::*;
+use crate::store::Crash;

@@ -1,0 +1,72 @@
+//! Commits a command: memory and log change together, under the partition's lock.
+
+use crdts::CvRDT;
+use sojourn_model::command::{Command, Reply};
+use sojourn_model::session::Key;
+use sojourn_model::step::StepError;
+
+use super::{Committed, ExecuteOptions};
+use crate::engine::error::EngineError;
+use crate::engine::partition::idempotency::{Outcome, Window};
+use crate::engine::partition::{Loaded, Lookup, PartitionState};
+use crate::engine::shared::Shared;
+
+pub(super) enum Attempt {
+    /// With the log block that holds the write; none if nothing was logged.
+    Done(Committed, Option<u64>),
+    /// The record must be read from the store first.
+    Cold { evictions: u64 },
+}
+
+impl Shared {
+    pub(super) fn commit(
+        &self,
+        partition: &mut PartitionState,
+        key: Key,
+        command: &Command,
+        options: &ExecuteOptions,
+        loaded: Option<&Loaded>,
+    ) -> Result<Attempt, EngineError> {
+        if partition.leftovers().is_some() {
+            return Err(EngineError::not_ready("the session's partition has moved to other nodes"));
+        }
+        match partition.look_up(&key, loaded) {
+            Lookup::Held(_) | Lookup::Absent => {}
+            // The lost record may have been a session that has ended: its id must not be created
+            // again.
+            Lookup::Quarantined => return Err(EngineError::Refused(StepError::Partial)),
+            Lookup::Cold { .. } if options.is_new_key && matches!(command, Command::Create(_)) => {}
+            Lookup::Cold { evictions } => return Ok(Attempt::Cold { evictions }),
+        }
+        let now_ms = self.trusted_wall_ms()?;
+        let call = options.idempotency_key.as_ref().map(|retry| Window::call(&key, retry));
+        if let Some(done) = call.and_then(|call| partition.window.find(call, now_ms)) {
+            return Ok(self.done(partition, &key, done));
+        }
+        let outcome = self.apply_command(partition, key, command, options, now_ms)?;
+        if let Some(call) = call {
+            partition.window.remember(call, outcome.clone(), now_ms);
+        }
+        Ok(self.done(partition, &key, outcome))
+    }
+
+    fn done(&self, partition: &mut PartitionState, key: &Key, outcome: Outcome) -> Attempt {
+        let state = partition.cached(key).cloned().unwrap_or_default();
+        let mut vector = self.seen_by_reader(partition, key);
+        if let Reply::Revoked { dot, .. } = &outcome.reply {
+            // A state merged from a peer may have brought the revocation before its log entry
+            // arrived.
+            vector.merge((*dot).into());
+            partition.vectors.normalize(&mut vector, false);
+        }
+        if sojourn_model::injected_bug!(ReceiptOfOwnVector) {
+            vector = partition.vectors.seen();
+        }
+        if sojourn_model::injected_bug!(TokenLeavesOutOwnWrite)
+            && let Some(dot) = outcome.dot
+        {
+            vector.dots.remove(&dot.origin);
+        }
+        Attempt::Done(Committed { reply: outcome.reply, dot: outcome.dot, state, vector }, outcome.block)
+    }
+}

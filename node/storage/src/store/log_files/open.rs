@@ -1,0 +1,96 @@
+//! Finds out what the files of the log hold after a start.
+//!
+//! Frames that were not synced before a power loss may be there in part, and a later one without an earlier one. From
+//! the first that is missing or damaged on, they are cut off. What was synced and is damaged now has suffered on the
+//! disk: it alone is lost.
+
+use std::fs::{self, File};
+use std::path::Path;
+
+use parking_lot::Mutex;
+
+use super::frame::{self, Found, Kind};
+use super::{LogFiles, Place, Size, State};
+use crate::store::StoreError;
+use crate::store::files::{io, sync_directory};
+
+/// A frame, and the file that it is in.
+type InFile = (u64, Found);
+
+impl LogFiles {
+    /// Opens the log in a directory, which is made if it is missing.
+    pub(in crate::store) fn open(directory: &Path) -> Result<Self, StoreError> {
+        fs::create_dir_all(directory).map_err(io("creating the log directory"))?;
+        if let Some(parent) = directory.parent() {
+            sync_directory(parent).map_err(io("syncing the data directory"))?;
+        }
+        let log = Self { directory: directory.to_owned(), state: Mutex::default() };
+        let mut state = State { next: 1, ..State::default() };
+        let mut frames: Vec<InFile> = Vec::new();
+        for number in numbers(directory)? {
+            let bytes = fs::read(log.path(number)).map_err(io("reading the log"))?;
+            state.files.insert(number, Size { bytes: bytes.len() as u64, blocks: 0 });
+            frames.extend(frame::read(&bytes).into_iter().map(|found| (number, found)));
+        }
+        if let Some(cut) = interrupted(&frames) {
+            log.cut_off(&mut state, &frames, cut)?;
+            frames.truncate(cut);
+        }
+        for (file, found) in &frames {
+            let place = Place { file: *file, offset: found.block_offset() as u64, bytes: found.bytes };
+            state.set(found.head.number, (found.head.kind == Kind::Block).then_some(place));
+        }
+        let last = frames.iter().map(|(_, found)| found.head.sequence).max().unwrap_or_default();
+        // A file without a readable frame still has its name.
+        state.next = (last + 1).max(state.files.keys().next_back().map_or(1, |number| number + 1));
+        state.synced = state.next;
+        log.remove_old(&mut state)?;
+        if let Some(newest) = state.files.keys().next_back() {
+            // A process that was killed may have left frames that the system has yet to write.
+            File::open(log.path(*newest)).and_then(|file| file.sync_all()).map_err(io("syncing the log"))?;
+        }
+        *log.state.lock() = state;
+        Ok(log)
+    }
+
+    /// Removes the frames from one on, so that no later start takes them for whole.
+    fn cut_off(&self, state: &mut State, frames: &[InFile], cut: usize) -> Result<(), StoreError> {
+        let Some((number, first)) = frames.get(cut) else { return Ok(()) };
+        sojourn_base::info!(
+            frames = frames.len() - cut,
+            "truncating the end of the log, which was not synced before the node last stopped"
+        );
+        let file = File::options().write(true).open(self.path(*number)).map_err(io("truncating the log"))?;
+        file.set_len(first.offset as u64).and_then(|()| file.sync_all()).map_err(io("truncating the log"))?;
+        if let Some(size) = state.files.get_mut(number) {
+            size.bytes = first.offset as u64;
+        }
+        for later in state.files.split_off(&(number + 1)).into_keys() {
+            fs::remove_file(self.path(later)).map_err(io("truncating the log"))?;
+        }
+        sync_directory(&self.directory).map_err(io("truncating the log"))
+    }
+}
+
+/// The first frame from which on an interrupted write has left the log in disorder.
+fn interrupted(frames: &[InFile]) -> Option<usize> {
+    let synced = frames.iter().map(|(_, found)| found.head.synced).max()?;
+    let mut expected = synced;
+    frames.iter().position(|(_, found)| {
+        let sequence = found.head.sequence;
+        let is_in_order = sequence < synced || (sequence == expected && found.is_whole);
+        expected = expected.max(sequence + 1);
+        !is_in_order
+    })
+}
+
+/// The files of the log, by the sequence of their first frame.
+fn numbers(directory: &Path) -> Result<Vec<u64>, StoreError> {
+    let mut numbers = Vec::new();
+    for entry in fs::read_dir(directory).map_err(io("listing the log files"))? {
+        let name = entry.map_err(io("listing the log files"))?.file_name();
+        numbers.extend(name.to_str().and_then(|name| name.parse::<u64>().ok()));
+    }
+    numbers.sort_unstable();
+    Ok(numbers)
+}

@@ -1,0 +1,210 @@
+//! Seals values with AES-256-GCM before they reach a disk.
+//!
+//! A sealed value is: format 1 byte, start 4, counter 8, ciphertext, tag 16.
+//! Start and counter are the nonce. Each start of the store draws a random salt,
+//! keeps it in [`Tree::Meta`], synced before the first seal, and seals with a key
+//! of its own derived from it. So no key meets a nonce twice, not after a crash,
+//! not when a disk is cloned or an old copy is restored.
+//! Format, tree and key are authenticated with the value: one that was changed,
+//! or moved to another key, does not open.
+//!
+//! A disk may have a key of its own (`own_key`), which can be replaced.
+
+mod own_key;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use sojourn_base::env::{Rng, SharedRng};
+use zeroize::Zeroizing;
+
+use super::keys::{FORMAT_VERSION, FormatVersion, MetaValue, SealSalts, WrappedKeys};
+use super::{Batch, Entry, Store, StoreError, Tree};
+pub use own_key::DiskKeys;
+
+const FORMAT: u8 = 1;
+const HEADER_BYTES: usize = 1 + NONCE_LEN;
+const KEY_CONTEXT: &str = "sojourn 2026-11 key of one start at rest v1";
+
+/// A store whose values are sealed, those of [`Tree::Meta`] excepted; keys are not.
+pub struct SealedStore {
+    inner: Arc<dyn Store>,
+    /// By start.
+    keys: Vec<LessSafeKey>,
+    start: u32,
+    counter: AtomicU64,
+}
+
+impl SealedStore {
+    /// Seals what is written to `inner` from now on, under keys derived from `key`.
+    ///
+    /// `key` must be secret and this disk's alone: see [`Self::derive_key`].
+    ///
+    /// # Errors
+    /// The disk has a key of its own, or fails.
+    pub fn open(inner: Arc<dyn Store>, key: &[u8; 32], rng: &SharedRng) -> Result<Self, StoreError> {
+        Self::open_with(inner, key, None, rng)
+    }
+
+    /// As [`Self::open`]. With a key of the disk's own, `key` opens only what was written before the disk had one.
+    ///
+    /// # Errors
+    /// The disk has another key of its own, or fails.
+    pub fn open_with(
+        inner: Arc<dyn Store>,
+        key: &[u8; 32],
+        own: Option<&DiskKeys>,
+        rng: &SharedRng,
+    ) -> Result<Self, StoreError> {
+        let mut salts = SealSalts::get(&*inner)?.unwrap_or_default();
+        let wrapped = WrappedKeys::get(&*inner)?.unwrap_or_default();
+        let start = u32::try_from(salts.0.len()).map_err(|_| StoreError::Unusable {
+            detail: "the store has been opened too many times".to_owned(),
+        })?;
+        let mut batch = Batch::default();
+        // With room for the new one: a vector that grows leaves a copy behind.
+        let mut secrets = Zeroizing::new(Vec::with_capacity(salts.0.len() + 1));
+        secrets.extend(salts.0.iter().map(|salt| start_secret(key, salt)));
+        let salt = rng.with(|rng| rng.random());
+        salts.0.push(salt);
+        match own {
+            Some(own) => {
+                own.unwrap_all(&wrapped, &mut secrets)?;
+                secrets.push(rng.with(|rng| rng.random()));
+                own.wrap_all(&secrets, rng)?.put(&mut batch);
+                FormatVersion(FORMAT_VERSION).put(&mut batch);
+            }
+            None if wrapped.0.is_empty() => secrets.push(start_secret(key, &salt)),
+            None => {
+                let detail = "it is encrypted with a disk key; set keys.disk_key_file to that key's file";
+                return Err(StoreError::Unusable { detail: detail.to_owned() });
+            }
+        }
+        salts.put(&mut batch);
+        inner.apply(batch)?;
+        inner.sync()?;
+        let keys = secrets.iter().map(aead_key).collect::<Result<_, _>>()?;
+        Ok(Self { inner, keys, start, counter: AtomicU64::new(0) })
+    }
+
+    /// The key for [`Self::open`], from the cluster's key and the id of the disk.
+    #[must_use]
+    pub fn derive_key(cluster_key: &[u8; 32], store_id: &[u8; 16]) -> [u8; 32] {
+        let mut hasher = blake3::Hasher::new_derive_key("sojourn 2026-11 key at rest v1");
+        hasher.update(cluster_key).update(store_id);
+        hasher.finalize().into()
+    }
+
+    /// In place: a block of the log is too large to copy for nothing.
+    fn seal(&self, tree: Tree, key: &[u8], value: &mut Vec<u8>) -> Result<(), StoreError> {
+        let refused = || StoreError::Unusable { detail: "cannot encrypt a value".to_owned() };
+        let nonce = nonce(self.start, self.counter.fetch_add(1, Ordering::Relaxed));
+        let sealing_key = self.keys.last().ok_or_else(refused)?;
+        value.reserve_exact(HEADER_BYTES + AES_256_GCM.tag_len());
+        value.splice(..0, [FORMAT].into_iter().chain(nonce));
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let tag =
+            sealing_key.seal_in_place_separate_tag(nonce, associated(tree, key), &mut value[HEADER_BYTES..]);
+        value.extend_from_slice(tag.map_err(|_| refused())?.as_ref());
+        Ok(())
+    }
+
+    fn unseal(&self, tree: Tree, key: &[u8], mut sealed: Vec<u8>) -> Result<Vec<u8>, StoreError> {
+        if tree == Tree::Meta {
+            return Ok(sealed);
+        }
+        let (header, text) =
+            sealed.split_first_chunk_mut::<HEADER_BYTES>().ok_or_else(|| corrupt(tree, "it is too short"))?;
+        let [FORMAT, nonce @ ..] = *header else { return Err(corrupt(tree, "unknown format")) };
+        let [a, b, c, d, ..] = nonce;
+        let start = u32::from_be_bytes([a, b, c, d]) as usize;
+        let opening_key = self.keys.get(start).ok_or_else(|| corrupt(tree, "unknown encryption key"))?;
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let opened = opening_key.open_in_place(nonce, associated(tree, key), text);
+        // A copy of the exact size: records stay in memory for long.
+        Ok(opened.map_err(|_| corrupt(tree, "authentication failed during decryption"))?.to_vec())
+    }
+
+    fn unseal_entry(&self, tree: Tree, (key, sealed): Entry) -> Result<Entry, StoreError> {
+        let value = self.unseal(tree, &key, sealed)?;
+        Ok((key, value))
+    }
+}
+
+impl Store for SealedStore {
+    fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        self.inner.get(tree, key)?.map(|sealed| self.unseal(tree, key, sealed)).transpose()
+    }
+
+    fn apply(&self, mut batch: Batch) -> Result<(), StoreError> {
+        for (tree, key, value) in &mut batch.changes {
+            if let Some(value) = value.as_mut().filter(|_| *tree != Tree::Meta) {
+                self.seal(*tree, key, value)?;
+            }
+        }
+        self.inner.apply(batch)
+    }
+
+    fn scan(&self, tree: Tree, from: &[u8], to: &[u8], items_max: usize) -> Result<Vec<Entry>, StoreError> {
+        let entries = self.inner.scan(tree, from, to, items_max)?;
+        entries.into_iter().map(|entry| self.unseal_entry(tree, entry)).collect()
+    }
+
+    fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<Entry>, StoreError> {
+        self.inner.last_before(tree, to)?.map(|entry| self.unseal_entry(tree, entry)).transpose()
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        self.inner.sync()
+    }
+
+    fn sync_log(&self) -> Result<(), StoreError> {
+        self.inner.sync_log()
+    }
+
+    fn disk_bytes(&self) -> Result<u64, StoreError> {
+        self.inner.disk_bytes()
+    }
+
+    fn free_bytes(&self) -> Result<Option<u64>, StoreError> {
+        self.inner.free_bytes()
+    }
+
+    fn compactions(&self) -> u64 {
+        self.inner.compactions()
+    }
+}
+
+fn start_secret(key: &[u8; 32], salt: &[u8; 16]) -> [u8; 32] {
+    let mut hasher = blake3::Hasher::new_derive_key(KEY_CONTEXT);
+    hasher.update(key).update(salt);
+    hasher.finalize().into()
+}
+
+fn aead_key(secret: &[u8; 32]) -> Result<LessSafeKey, StoreError> {
+    let refused = |_| StoreError::Unusable { detail: "invalid at-rest encryption key".to_owned() };
+    Ok(LessSafeKey::new(UnboundKey::new(&AES_256_GCM, secret).map_err(refused)?))
+}
+
+fn nonce(start: u32, counter: u64) -> [u8; NONCE_LEN] {
+    let mut nonce = [0; NONCE_LEN];
+    let (high, low) = nonce.split_at_mut(4);
+    high.copy_from_slice(&start.to_be_bytes());
+    low.copy_from_slice(&counter.to_be_bytes());
+    nonce
+}
+
+fn associated(tree: Tree, key: &[u8]) -> Aad<Vec<u8>> {
+    Aad::from([&[FORMAT, tree as u8], key].concat())
+}
+
+fn corrupt(tree: Tree, detail: &str) -> StoreError {
+    StoreError::Corrupt {
+        place: format!("an encrypted value in the tree {tree:?}"),
+        detail: detail.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests;
