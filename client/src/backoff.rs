@@ -1,14 +1,13 @@
-//! Pauses between attempts: exponential, with full jitter
-//! (Brooker, "Exponential Backoff and Jitter", AWS Architecture Blog, 2015).
+//! Exponential retry backoff with full jitter (Brooker, "Exponential Backoff and Jitter", AWS Architecture
+//! Blog, 2015).
 
 use std::time::Duration;
 
-/// The pause before attempt `attempt` (the first retry is 1), for a random
-/// number `unit` from 0 up to and without 1.
+/// Returns the delay before retry number `attempt`, counted from 1. `jitter` is a random number in `[0, 1)`.
 pub(crate) fn pause(attempt: u32, base_ms: u32, max_ms: u32, unit: f64) -> Duration {
     let doubled = u64::from(base_ms) << attempt.saturating_sub(1).min(20);
     let ceiling_us = doubled.min(u64::from(max_ms)) * 1_000;
-    // At least half a base, so that a retry never comes in the same instant.
+    // Wait at least half the base delay, so that a retry is never immediate.
     let floor_us = u64::from(base_ms) * 500;
     let spread_us = ceiling_us.saturating_sub(floor_us) as f64 * unit.clamp(0.0, 1.0);
     Duration::from_micros(floor_us.min(ceiling_us) + spread_us as u64)

@@ -1,4 +1,5 @@
-//! The nodes' time. What lives is judged by it alone: this machine's clock may be wrong.
+//! An estimate of the cluster's wall clock. The client checks expiry against this estimate, because the local
+//! wall clock may be wrong.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -6,14 +7,16 @@ use tokio::time::Instant;
 
 use crate::runtime;
 
-/// No answer has told the time yet.
+/// The value of `cluster_time_at_start_ms` until a response has reported the cluster's time.
 const UNTOLD: u64 = 0;
 
-/// The nodes' wall clock, as the last answer told it and this machine's monotonic clock
-/// carries it on. Nodes do not answer while theirs differ by more than they allow.
+/// The cluster's wall clock, as last reported by a node and advanced with the local monotonic clock.
+///
+/// Any node's time is good enough, because a node stops serving requests when its clock skew exceeds the
+/// limit.
 pub(crate) struct NodesClock {
     started: Instant,
-    /// The nodes' time at `started`, in milliseconds since the Unix epoch.
+    /// The cluster's time at `started_at`, in milliseconds since the Unix epoch.
     started_at_ms: AtomicU64,
 }
 
@@ -22,9 +25,10 @@ impl NodesClock {
         Self { started: runtime::now(), started_at_ms: AtomicU64::new(UNTOLD) }
     }
 
-    /// Takes the time that an answer tells; a node of an earlier release tells 0. It is taken
-    /// for the time of `sent`, when the call was made: so this clock is ahead of the nodes' by
-    /// as long as the call took, never behind, and a session is touched early rather than late.
+    /// Sets the clock from the time in a response. Ignores 0, which nodes of earlier releases report.
+    ///
+    /// The reported time is assigned to `sent_at`, when the request was sent. The estimate is therefore ahead
+    /// by up to the request's latency and never behind, so sessions are touched early rather than late.
     pub(crate) fn set(&self, answered_at_ms: u64, sent: Instant) {
         if answered_at_ms > 0 {
             let started_at_ms = answered_at_ms.saturating_sub(self.since_start_ms(sent));
@@ -32,14 +36,15 @@ impl NodesClock {
         }
     }
 
-    /// The nodes' time now, in milliseconds since the Unix epoch. As long as no node has told
-    /// it, this machine's wall clock stands for it.
+    /// Returns the cluster's current time, in milliseconds since the Unix epoch. Falls back to the local wall
+    /// clock until a node has reported its time.
     #[cfg(any(feature = "tokens", feature = "web"))]
     pub(crate) fn now_ms(&self) -> u64 {
         self.at(runtime::now())
     }
 
-    /// The nodes' time at a moment since this clock was made.
+    /// Returns the cluster's time at `instant`, in milliseconds since the Unix epoch. `instant` must not
+    /// precede the creation of this clock.
     pub(crate) fn at(&self, moment: Instant) -> u64 {
         match self.started_at_ms.load(Ordering::Relaxed) {
             UNTOLD => runtime::wall_ms(),

@@ -1,4 +1,4 @@
-//! Status, members and layout, as nodes see them.
+//! Client methods for the cluster service: node status, membership and the partition layout.
 
 use std::time::Duration;
 
@@ -83,7 +83,7 @@ impl Client {
         self.ask_about(change, call).await
     }
 
-    /// Asks one node after the other until one can say.
+    /// Sends a request about a membership change to each node in turn, until one gives a final response.
     async fn ask_about<T, F>(
         &self,
         change: &NodeChange,
@@ -94,18 +94,19 @@ impl Client {
     {
         let deadline = self.settings(None, true).deadline;
         let ask = |node| {
-            // Half of what is left, so that the next one is still asked.
+            // Use only half of the remaining time, so that there is time left to try the next node.
             let left = deadline.saturating_duration_since(runtime::now()) / 2;
             let mut message = Request::new(change.clone());
             message.set_timeout(left);
             let answer = within(left, call(node, message));
-            // A change may be asked for again, so no doubt hides what a node says of the voters.
+            // Membership changes are idempotent, so classify errors as for a read. An unknown outcome would
+            // otherwise outrank a node's report that it lacks a Raft majority.
             async { answer.await.map(Response::into_inner).map_err(Problem::of) }
         };
         ask_each(self.inner.cluster_anywhere(), Some(deadline), ask).await
     }
 
-    /// Waits for the answer of one node, at most for `request_timeout_ms`.
+    /// Waits up to `request_timeout_ms` for the response to a unary request.
     pub(crate) async fn limited<T>(
         &self,
         call: impl Future<Output = Result<Response<T>, Status>>,

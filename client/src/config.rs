@@ -1,4 +1,4 @@
-//! How a client is set up.
+//! The client's configuration and its validation.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -235,6 +235,7 @@ impl ClientConfig {
     }
 }
 
+/// Returns a `ConfigError::Invalid` for `field` unless `is_valid` is true.
 pub(crate) fn check(field: &'static str, holds: bool, problem: &str) -> Result<(), ConfigError> {
     if holds { Ok(()) } else { Err(ConfigError::Invalid { field, problem: problem.to_owned() }) }
 }

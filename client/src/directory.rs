@@ -1,4 +1,4 @@
-//! Principals and policies: what concerns more than one session.
+//! Client methods for the directory service, which manages principals and namespace policies.
 
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
 use sojourn_proto::directory::v1::{
@@ -100,7 +100,7 @@ impl Client {
         self.ask_any(request, self.prepare_read(None, None), call).await
     }
 
-    /// Asks one node after the other until one answers.
+    /// Sends a directory service request to each node in turn, until one gives a final response.
     pub(crate) async fn ask_any<Asked: Clone, T, F>(
         &self,
         request: Asked,
@@ -113,7 +113,8 @@ impl Client {
         self.ask_each_of(self.inner.directory_anywhere(), request, settings, call).await
     }
 
-    /// The same for any service of the nodes.
+    /// Sends a unary request to each of `nodes` in turn, until one gives a final response or the deadline
+    /// passes.
     pub(crate) async fn ask_each_of<Node, Asked: Clone, T, F>(
         &self,
         nodes: Vec<Node>,
@@ -126,12 +127,12 @@ impl Client {
     {
         let deadline = settings.deadline;
         let ask = |node| {
-            // The node has all the time that is left: other regions may have to answer it.
+            // Give the node all of the remaining time, because it may have to wait for other regions.
             let left = deadline.saturating_duration_since(runtime::now());
             let mut message = tonic::Request::new(request.clone());
             message.set_timeout(left);
             let answer = within(left, call(node, message));
-            // Some of these calls write.
+            // Some of these requests are writes, so an unknown outcome must be reported to the caller.
             async { answer.await.map(Response::into_inner).map_err(|error| Problem::of_write(error, None)) }
         };
         ask_each(nodes, Some(deadline), ask).await

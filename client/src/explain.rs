@@ -1,4 +1,4 @@
-//! How a session came to be as it is.
+//! The client method that explains a session's state from its write history.
 
 use sojourn_proto::feed::v1::explain_service_client::ExplainServiceClient;
 use sojourn_proto::feed::v1::{ExplainRequest, ExplainResponse};

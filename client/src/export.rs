@@ -1,4 +1,4 @@
-//! Copies of a namespace: handed out partition by partition, and taken in.
+//! Namespace export and import, one partition at a time.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,10 +16,11 @@ use crate::error::Error;
 use crate::next_node::{Attempts, Limits, Problem, ask_in_turn};
 use crate::unary::within;
 
-/// Most records of one call of an import.
+/// The maximum number of records in one import request.
 const RECORDS_MAX: usize = 1_024;
 
-/// Attempts of one step, one node after the other.
+/// The maximum number of attempts for one export or import request. The attempts rotate through the
+/// partition's replicas.
 const ATTEMPTS_MAX: u32 = 8;
 
 /// An export in progress, created by [`Client::export`].
@@ -30,8 +31,9 @@ pub struct Export {
     inner: Arc<Inner>,
     namespace: String,
     includes_tombstones: bool,
-    /// How many partitions are done; the global one comes first.
+    /// The number of partitions exported so far. The global partition is exported first.
     done: u32,
+    /// The last key exported from the current partition. A new stream resumes after this key.
     after_key: Bytes,
     stream: Option<Streaming<pb::ExportChunk>>,
 }
@@ -110,7 +112,7 @@ impl Client {
                 };
                 let found = self.at_holder(partition, list).await?;
                 for (namespace, live) in found.live_records {
-                    // Those of the global partition are principals and policies.
+                    // The global partition stores principals and policies, which do not count as sessions.
                     *sessions.entry(namespace).or_default() += if partition == global { 0 } else { live };
                 }
                 for namespace in found.ended_records.into_keys().filter(|_| includes_tombstones) {
@@ -138,7 +140,7 @@ impl Client {
         self.at_holder(partition, import).await
     }
 
-    /// Makes a call that may be repeated at a node that holds a partition, or at the next one.
+    /// Sends an idempotent request to a replica of `partition`, and fails over to the other replicas.
     async fn at_holder<T, F>(
         &self,
         partition: u32,
@@ -191,12 +193,14 @@ impl Export {
         Ok(Some(chunk))
     }
 
+    /// Receives the next chunk. If no stream is open, first opens one to the replica that `attempt` selects.
     async fn receive(&mut self, attempt: u32) -> Result<pb::ExportChunk, Problem> {
         let limit = self.inner.step_timeout();
         let stream = match &mut self.stream {
             Some(stream) => stream,
             none => {
-                // The global one first, so that policies hold before sessions come.
+                // Export the global partition first, so that an import applies the policy before the
+                // sessions.
                 let partition = self.done.checked_sub(1).unwrap_or_else(|| self.inner.partition_count());
                 let mut node = self.inner.holder(partition, attempt)?;
                 let request = pb::ExportRequest {
@@ -208,21 +212,22 @@ impl Export {
                 none.insert(within(limit, node.export(request)).await.map_err(Problem::of)?.into_inner())
             }
         };
-        // Only the last chunk ends a partition: the node is stopping.
+        // Only a chunk marked `last` completes a partition. If the stream ends before that, the node is
+        // shutting down.
         let ended = || Error::unavailable("the export stream ended before its last chunk");
         let chunk = within(limit, stream.message()).await;
         chunk.and_then(|chunk| chunk.ok_or_else(ended)).map_err(Problem::of)
     }
 }
 
-/// Attempts to get the next chunk.
+/// Each attempt tries to receive the next chunk of the export.
 impl Attempts for Export {
     type Answer = pb::ExportChunk;
 
     async fn attempt(&mut self, number: u32) -> Result<pb::ExportChunk, Problem> {
         let chunk = self.receive(number).await;
         if chunk.is_err() {
-            // The next attempt opens another one, where this one was.
+            // The next attempt opens a new stream, which resumes after `after_key`.
             self.stream = None;
         }
         chunk
@@ -234,14 +239,15 @@ impl Inner {
         Duration::from_millis(self.config.request_timeout_ms.into())
     }
 
-    /// The limits of one step of an export or import. There is no deadline, since each attempt has a time of
-    /// its own.
+    /// Returns the retry limits for one export or import request. There is no overall deadline, because each
+    /// attempt has its own timeout.
     fn export_limits(&self) -> Limits<'_> {
         let pauses = Some(self.pauses(self.config.backoff_max_ms));
         Limits { attempts_max: ATTEMPTS_MAX, deadline: None, pauses }
     }
 
-    /// The node to ask for a partition at this attempt. If there is none, a later layout may name one.
+    /// Returns an export client for the replica of `partition` that this attempt should use. A missing
+    /// replica is a retryable error, because a later layout may assign one.
     fn holder(&self, partition: u32, attempt: u32) -> Result<ExportServiceClient<Channel>, Problem> {
         let nobody = || Error::unavailable("the layout has no replica for the partition");
         self.export_at(partition, attempt).ok_or_else(|| Problem::of(nobody()))

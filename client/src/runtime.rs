@@ -1,4 +1,4 @@
-//! The seam: time, tasks and randomness, as tokio and one seeded generator give them.
+//! The client's only access to clocks, task spawning and randomness, so that a simulation can control them.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -39,33 +39,33 @@ impl Environment {
         self
     }
 
-    /// 16 random bytes.
+    /// Returns 16 random bytes, for example for an idempotency key.
     pub(crate) fn random_key(&self) -> [u8; 16] {
         let mut key = [0; 16];
         self.rng.lock().fill_bytes(&mut key);
         key
     }
 
-    /// Evenly from 0 up to and without 1.
+    /// Returns a uniformly distributed random number in `[0, 1)`.
     pub(crate) fn random_unit(&self) -> f64 {
         self.rng.lock().random()
     }
 }
 
-/// Time as tokio has it, which a simulation controls.
+/// Returns tokio's monotonic time, which a simulation can control.
 #[allow(clippy::disallowed_methods, reason = "this is the seam")]
 pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// This machine's wall clock, in milliseconds since the Unix epoch.
+/// Returns the local wall clock time, in milliseconds since the Unix epoch.
 #[allow(clippy::disallowed_methods, reason = "this is the seam")]
 pub(crate) fn wall_ms() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A task on the current tokio runtime.
+/// Spawns a task on the current tokio runtime.
 #[allow(clippy::disallowed_methods, reason = "this is the seam")]
 pub(crate) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(task);

@@ -1,7 +1,7 @@
-//! The trace that calls belong to.
+//! Propagates the caller's OpenTelemetry trace context to nodes.
 
-/// Where the trace of the current span goes on, as a `traceparent` header says it (W3C Trace Context); empty: it has
-/// none.
+/// Returns the W3C `traceparent` header value for the current span, or an empty string if the span is not
+/// part of a trace.
 #[cfg(feature = "opentelemetry")]
 pub(crate) fn traceparent() -> String {
     use std::collections::HashMap;
@@ -15,7 +15,7 @@ pub(crate) fn traceparent() -> String {
     carrier.remove("traceparent").unwrap_or_default()
 }
 
-/// Without the feature `opentelemetry` calls belong to none.
+/// Returns an empty `traceparent` header value, because the `opentelemetry` feature is disabled.
 #[cfg(not(feature = "opentelemetry"))]
 pub(crate) fn traceparent() -> String {
     String::new()

@@ -1,4 +1,4 @@
-//! Calls that go over no stream.
+//! Timeout and error handling for unary gRPC requests, which do not use a pipeline stream.
 
 use std::time::Duration;
 
@@ -7,14 +7,15 @@ use tonic::Status;
 use crate::error::{Error, from_unary};
 use crate::runtime;
 
-/// Waits for an answer, at most for so long.
+/// Waits up to `limit` for a gRPC response, and converts a failure into an `Error`.
 pub(crate) async fn within<T>(
     limit: Duration,
     call: impl Future<Output = Result<T, Status>>,
 ) -> Result<T, Error> {
     let until = runtime::now() + limit;
     match tokio::time::timeout_at(until, call).await {
-        // The channel enforces the time that the node is told, and may notice its end first.
+        // The channel also enforces the timeout that is sent to the node, and its timer may fire before this
+        // one.
         Ok(Err(status)) if is_of_the_channel(&status) && runtime::now() >= until => {
             Err(Error::DeadlineExceeded)
         }
@@ -23,7 +24,7 @@ pub(crate) async fn within<T>(
     }
 }
 
-/// Whether the call failed before an answer of the node came.
+/// Returns true if `status` comes from the local channel or connection, and not from a node's response.
 fn is_of_the_channel(status: &Status) -> bool {
     std::error::Error::source(status).is_some()
 }

@@ -1,4 +1,5 @@
-//! What `sojournd --check` finds out beyond the configuration file.
+//! Implements `sojournd --check`, which validates the keys, certificates, passwords, grants and seeds that
+//! the configuration refers to.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,13 +13,14 @@ use sojourn_service::access::Grants;
 
 use crate::run::RunError;
 
-/// How long a seed may take to answer.
+/// How long to wait for a seed to respond.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// Looks for whatever would keep the node from working, and says what it has compared.
+/// Checks for problems that would prevent the node from running. Passes warnings and progress messages to
+/// `report`.
 ///
 /// # Errors
-/// All that is wrong, each with its remedy.
+/// Returns every problem that was found, with advice on how to fix it.
 pub(crate) async fn check(config: &Config, tell: impl Fn(String)) -> Result<(), RunError> {
     let (env, node) = (Environment::real(), &config.node);
     let mut problems = Vec::new();
@@ -38,6 +40,7 @@ pub(crate) async fn check(config: &Config, tell: impl Fn(String)) -> Result<(), 
     }
     problems.extend(key.as_ref().err().map(ToString::to_string));
     problems.extend(config.keys.disk_keys().err().map(|error| error.to_string()));
+    // `id_keys` also reads the cluster key, so an unusable cluster key would otherwise be reported twice.
     if key.is_ok() {
         problems.extend(config.keys.id_keys().err().map(|error| error.to_string()));
     }
@@ -63,7 +66,8 @@ pub(crate) async fn check(config: &Config, tell: impl Fn(String)) -> Result<(), 
     if problems.is_empty() { Ok(()) } else { Err(RunError::Check(problems)) }
 }
 
-/// Tells the fingerprint of the cluster key, and compares it with that of the seeds that answer.
+/// Reports the cluster key's fingerprint, and compares it with the fingerprint of each seed that responds.
+/// Returns one problem for each mismatch.
 async fn other_keys(
     config: &Config,
     key: &ClusterKey,
@@ -78,7 +82,7 @@ async fn other_keys(
     let keys = keys_at(seeds.clone(), &node.cluster_id, Arc::new(channels), ANSWER_MAX).await;
     let is_silent = |seed: &&String| keys.iter().all(|(responding, _)| responding != *seed);
     let silent: Vec<&str> = seeds.clone().filter(is_silent).map(String::as_str).collect();
-    // Only a warning: the nodes of a new cluster are checked before any of them runs.
+    // This is only a warning, because the nodes of a new cluster are checked before any of them is running.
     if !silent.is_empty() {
         tell(format!("warning: these seeds did not respond: {}", silent.join(", ")));
         if node.founds() && node.bootstrap_wait().is_none() && 2 * keys.len() <= seeds.count() {

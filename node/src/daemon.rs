@@ -1,4 +1,5 @@
-//! The process around a node: arguments, files, signals, one line for each error.
+//! Runs a node as the `sojournd` process: parses the arguments, opens the data directory, handles signals and
+//! prints fatal errors.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -53,13 +54,13 @@ struct Arguments {
     lost: Vec<String>,
 }
 
-/// The arguments of `sojournd`, for its manual page.
+/// Returns the command-line definition of `sojournd`, for generating its man page.
 #[must_use]
 pub fn command() -> clap::Command {
     Arguments::command()
 }
 
-/// Runs `sojournd` with the arguments of this process until it is told to stop.
+/// Runs `sojournd` with this process's command-line arguments, and returns its exit code when it stops.
 #[must_use]
 pub fn main() -> ExitCode {
     let arguments = Arguments::parse();
@@ -93,6 +94,8 @@ fn start(arguments: &Arguments) -> Result<(), RunError> {
         println!("{} is valid", path.display());
         return Ok(());
     }
+    // The setting is a memory target for the whole process (0 means automatic). The engine needs the share
+    // that is available for cached records.
     config.engine.cache_bytes_max = match config.engine.cache_bytes_max {
         0 => record_bytes(),
         process_bytes => record_bytes_within(process_bytes),
@@ -141,7 +144,7 @@ fn start(arguments: &Arguments) -> Result<(), RunError> {
         }
     });
     logs.finish();
-    // Whatever still waits has had its time.
+    // The node has already had its graceful shutdown period, so wait only briefly for the remaining tasks.
     runtime.shutdown_timeout(std::time::Duration::from_secs(1));
     match outcome {
         Ok(()) if !is_to_begin_anew.into_inner() => Ok(()),
@@ -150,7 +153,7 @@ fn start(arguments: &Arguments) -> Result<(), RunError> {
     }
 }
 
-/// Probes, metrics, token endpoints and the console.
+/// Builds the router for the operations port: probes, metrics, token endpoints and the console.
 fn operations_routes(
     config: &Config,
     process: &Process,
@@ -178,7 +181,7 @@ fn runtime() -> Result<Runtime, RunError> {
     built.map_err(|error| RunError::Runtime(error.to_string()))
 }
 
-/// The database of the data directory, each value sealed.
+/// Opens the database in the data directory, and wraps it so that every value is encrypted at rest.
 fn open_store(config: &Config, env: &Environment) -> Result<Arc<dyn Store>, RunError> {
     let key = ClusterKey::read(&config.keys.cluster_key_file)?;
     let sled = SledStore::open(&config.node.data_dir, config.store.clone())?;
@@ -188,7 +191,8 @@ fn open_store(config: &Config, env: &Environment) -> Result<Arc<dyn Store>, RunE
     Ok(Arc::new(SealedStore::open_with(sled, &key.at_rest_key(), own.as_ref(), &env.rng)?))
 }
 
-/// Notified at each SIGHUP, which has a daemon read its files again.
+/// Returns a `Notify` that is signaled on every SIGHUP, the conventional request for a daemon to reload its
+/// files.
 #[cfg(unix)]
 #[allow(clippy::disallowed_methods, reason = "signals are of the process, which no simulation has")]
 fn hang_ups() -> Result<Arc<Notify>, RunError> {
@@ -205,13 +209,13 @@ fn hang_ups() -> Result<Arc<Notify>, RunError> {
     Ok(heard)
 }
 
-/// Nothing asks.
+/// Returns a `Notify` that is never signaled, because this platform has no SIGHUP.
 #[cfg(not(unix))]
 fn hang_ups() -> Result<Arc<Notify>, RunError> {
     Ok(Arc::default())
 }
 
-/// Completes at SIGTERM or SIGINT.
+/// Returns a future that completes on SIGTERM or SIGINT.
 #[cfg(unix)]
 fn signal() -> Result<impl Future<Output = ()>, RunError> {
     use tokio::signal::unix::{SignalKind, signal};
@@ -226,11 +230,11 @@ fn signal() -> Result<impl Future<Output = ()>, RunError> {
     })
 }
 
-/// Completes at Ctrl-C.
+/// Returns a future that completes on Ctrl-C.
 #[cfg(not(unix))]
 fn signal() -> Result<impl Future<Output = ()>, RunError> {
     Ok(async {
-        // An error means that there are no signals; then only a kill stops the process.
+        // An error means that signals are unavailable. The process then runs until it is killed.
         if tokio::signal::ctrl_c().await.is_err() {
             std::future::pending::<()>().await;
         }

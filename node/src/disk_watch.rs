@@ -1,8 +1,8 @@
-//! What becomes of a node whose disk has refused a write.
+//! Restarts the node when its disk recovers from a failed write.
 //!
-//! Nothing that such a disk holds can be vouched for, so the node writes no more and goes on reading from
-//! memory. Once the disk takes writes again the process begins anew, as after a crash: what it
-//! lacks comes from its peers.
+//! After a failed write, the disk's contents can no longer be trusted. The node stops writing, and continues
+//! to serve reads from memory. When the disk is writable again, the process restarts as it would after a
+//! crash, and fetches the missing writes from its peers.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 
-/// What must fit on the disk before the node begins anew: enough that it does not fill up again at once.
+/// The size of the test write. It is large enough that the disk does not fill up again immediately after the
+/// restart.
 const ROOM_BYTES: usize = 16 << 20;
 
-/// Time between two looks.
+/// The interval between test writes.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// Completes once a disk that has `failed` takes writes again.
+/// Waits for `failed` to signal a disk failure, and then until the data directory is writable again.
 pub(crate) async fn takes_writes_again(failed: CancellationToken, data_dir: PathBuf) {
     failed.cancelled().await;
     tracing::error!("a disk write failed; the node will restart itself when the disk recovers");
@@ -38,11 +39,12 @@ fn try_out(data_dir: &Path) -> io::Result<()> {
         file.write_all(&vec![0; ROOM_BYTES])?;
         file.sync_all()
     });
+    // Remove the file even if the write failed, so that a partial file does not occupy disk space.
     let removed = fs::remove_file(&path);
     tried.and(removed)
 }
 
-/// Replaces this process by a new one with the same arguments; returns only if that fails.
+/// Replaces this process with a new one that has the same arguments. Returns only if that fails.
 #[cfg(unix)]
 pub(crate) fn begin_anew() -> io::Error {
     use std::os::unix::process::CommandExt;
@@ -52,7 +54,7 @@ pub(crate) fn begin_anew() -> io::Error {
     }
 }
 
-/// Leaves it to the supervisor.
+/// Returns an error, because this platform has no `exec`. The process supervisor must restart the node.
 #[cfg(not(unix))]
 pub(crate) fn begin_anew() -> io::Error {
     io::Error::from(io::ErrorKind::Unsupported)

@@ -1,4 +1,4 @@
-//! Who may call: members of the cluster, and clients by their grants.
+//! Admission control for the gRPC port.
 
 use std::sync::Arc;
 
@@ -9,10 +9,11 @@ use sojourn_base::transport::{Account, Admission, ClientBuffers};
 use sojourn_membership::MembershipWatch;
 use sojourn_service::access::Access;
 
-/// What a gRPC connection may buffer without charge: the usual streams of the client library.
+/// How many bytes a gRPC connection may buffer before they count against the shared buffer limit. This covers
+/// the client library's usual streams.
 const FREE_BYTES: usize = 1 << 20;
 
-/// See the module.
+/// Admits nodes according to the cluster membership, and clients according to their grants.
 pub(crate) struct Gate {
     pub(crate) members: MembershipWatch,
     pub(crate) access: Arc<Access>,

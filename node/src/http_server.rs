@@ -1,4 +1,5 @@
-//! Serves HTTP on the operations port, within limits. Anyone who reaches the port can connect to it.
+//! The HTTP server for the operations port. Connections are unauthenticated, so their number, request sizes
+//! and idle time are limited.
 
 use std::io;
 use std::net::SocketAddr;
@@ -22,15 +23,15 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a request may take after its headers, until the response starts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const HEADER_BYTES_MAX: usize = 64 << 10;
-/// No token is longer than 16 KiB.
+/// The maximum size of a request body. It leaves room for the largest token, which is 16 KiB.
 const BODY_BYTES_MAX: usize = 32 << 10;
 /// How long to wait after a failed accept.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// Serves until the process ends.
+/// Serves `routes` on `address` until the process exits.
 ///
 /// # Errors
-/// The address is taken, or not this machine's.
+/// Fails if the address is in use or does not belong to this machine.
 pub(crate) async fn serve(
     address: &str,
     connections_max: usize,
@@ -43,6 +44,8 @@ pub(crate) async fn serve(
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
+                // At the limit, this evicts the connection that has been idle longest, so idle connections
+                // cannot lock out health probes.
                 let slot = slots.acquire().await;
                 spawn
                     .spawn("http.connection", Box::pin(serve_connection(stream, from, slot, routes.clone())));
@@ -72,7 +75,8 @@ async fn serve_connection(stream: impl Connection, from: SocketAddr, slot: Slot,
 }
 
 async fn respond(routes: Router, request: Request<Incoming>) -> Result<Response, std::convert::Infallible> {
-    // Browsers set this header, and scripts cannot. They would attach a cookie or a cached password to such a request.
+    // CSRF protection: a browser may attach a cookie or a cached password to a cross-origin request. Browsers
+    // set this header, and scripts cannot forge it.
     let site = request.headers().get("sec-fetch-site");
     if !request.method().is_safe() && site.is_some_and(|site| site != "same-origin") {
         return Ok((StatusCode::FORBIDDEN, "cross-origin requests are not allowed\n").into_response());

@@ -1,6 +1,7 @@
-//! The server `sojournd`.
+//! The entry point of `sojournd`, the Sojourn server binary.
 
-/// Among a million records that come and go, glibc's allocator takes a third of the CPU time to find room.
+/// Replaces glibc's allocator with jemalloc. With a million records being created and freed, glibc's
+/// allocator uses a third of the CPU time.
 #[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

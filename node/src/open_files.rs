@@ -1,11 +1,12 @@
-//! Keeps connections from using up the file descriptors that the storage and the links between nodes need.
+//! Prevents client connections from using up the file descriptors that storage and replication need.
 
 use sojourn_config::Config;
 
-/// No port gets fewer connections.
+/// The floor for a port's connection limit when the limits are scaled down.
 const CONNECTIONS_MIN: usize = 16;
 
-/// Raises the process's limit as far as it may, and lowers the connection limits if they still do not fit.
+/// Raises the process's open file limit to the hard limit, and lowers the connection limits if they still
+/// exceed it.
 pub(crate) fn fit_connection_limits(config: &mut Config) {
     if let Some(limit) = raise_limit()
         && fit(config, limit)
@@ -35,13 +36,16 @@ fn raise_limit() -> Option<usize> {
     None
 }
 
-/// Scales the limits of all ports by the same factor. Returns whether that was necessary.
+/// Scales down the connection limits of all ports by the same factor, so that they fit in `open_files_max`.
+/// Returns whether that was necessary.
 fn fit(config: &mut Config, open_files_max: usize) -> bool {
     let mut limits = vec![&mut config.transport.connections_max];
     limits.extend((!config.redis.listen.is_empty()).then_some(&mut config.redis.connections_max));
     limits.extend((!config.api.health_listen.is_empty()).then_some(&mut config.api.http_connections_max));
-    // Handshakes and rejections take up to an eighth on top of a port's limit.
+    // Connections that are still in their handshake or are being rejected add up to one eighth to a port's
+    // limit.
     let needed = limits.iter().map(|limit| **limit).sum::<usize>() * 9 / 8;
+    // Reserve a quarter of the descriptors, up to 2,048, for storage and replication.
     let available = open_files_max - (open_files_max / 4).min(2_048);
     if needed <= available {
         return false;

@@ -1,5 +1,5 @@
-//! Health for load balancers and supervisors, figures for Prometheus, and the console, over plain HTTP and
-//! without certificates.
+//! The plain HTTP endpoints for health probes, Prometheus metrics and the public keys of access tokens. They
+//! require no client certificate.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -22,16 +22,17 @@ use tokio::net::TcpStream;
 
 use crate::token_endpoints;
 
-/// How long a node may take to say whether it takes calls.
+/// How long `sojournd --health` waits for the node to respond.
 const ANSWER_MAX: Duration = Duration::from_secs(2);
 
-/// What Prometheus asks for.
+/// The content type of the OpenMetrics text format, which Prometheus scrapes.
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 const KEYS_TYPE: &str = "application/jwk-set+json";
 
-/// Answers `/livez` as long as the process runs, `/readyz` by whether the node takes calls, `/metrics`
-/// once it is up, and the keys of access tokens.
+/// Builds the routes for `/livez`, `/readyz`, `/metrics` and `/.well-known/jwks.json`.
+///
+/// `/metrics` is available once the node has started. It requires a login if `metrics_login` is set.
 pub(crate) fn routes(
     readiness: Arc<Readiness>,
     metrics: Arc<OnceLock<Metrics>>,
@@ -56,7 +57,8 @@ pub(crate) fn routes(
         .route("/.well-known/jwks.json", get(keys))
 }
 
-/// The response to `/readyz`. With `max_lag=DURATION`, a node that may lack older writes is not ready either.
+/// Builds the response to `/readyz`. If the query has `max_lag=DURATION`, a node whose replication lag
+/// exceeds that duration is reported as not ready.
 fn readyz(
     query: Option<&str>,
     is_ready: bool,
@@ -79,10 +81,10 @@ fn readyz(
     }
 }
 
-/// Asks the node that answers at `address` whether it takes calls.
+/// Checks that the node at `address` is ready, by requesting its `/readyz` endpoint.
 ///
 /// # Errors
-/// It does not, or nobody answers.
+/// Fails if `address` is empty, or if the node is not ready or does not respond.
 pub(crate) async fn ask(address: &str) -> Result<(), String> {
     if address.is_empty() {
         return Err("cannot check the node's health because api.health_listen is not set".to_owned());
@@ -96,10 +98,11 @@ pub(crate) async fn ask(address: &str) -> Result<(), String> {
 }
 
 async fn status(address: &str) -> Result<StatusCode, Box<dyn std::error::Error + Send + Sync>> {
-    // To connect to every address of this machine is to connect to the machine itself.
+    // `address` may be a wildcard such as `0.0.0.0`. Connecting to it reaches the local machine.
     let stream = TokioIo::new(TcpStream::connect(address).await?);
     let (mut sender, connection) = hyper::client::conn::http1::handshake::<_, Body>(stream).await?;
     let request = Request::get("/readyz").header(HOST, address).body(Body::empty())?;
+    // hyper performs I/O only while `connection` is polled, so it must run alongside the request.
     tokio::select! {
         answer = sender.send_request(request) => Ok(answer?.status()),
         ended = connection => Err(ended.err().map_or_else(|| "the connection was closed".into(), Into::into)),

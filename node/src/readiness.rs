@@ -1,4 +1,4 @@
-//! The tasks that decide whether a node is ready, and whether it may own partitions.
+//! Background tasks that decide whether a node is ready to serve traffic, and whether it may own partitions.
 
 use std::sync::Arc;
 
@@ -11,9 +11,11 @@ use sojourn_storage::engine::{ClockState, ClockVerdict, Engine};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// A node is ready while the membership lets it serve requests, its clock has been checked against its peers, and it has
-/// their cluster key. After a start it first reconnects to most of its region, if that is reachable. Losing those links
-/// later does not affect readiness.
+/// Spawns the task that keeps `readiness` up to date.
+///
+/// A node is ready while the membership lets it serve requests, its clock has been checked against its peers,
+/// and it has the same cluster key as they do. After a start, it first reconnects to most nodes in its
+/// region, if they are reachable. Losing those links later does not affect readiness.
 pub(crate) fn follow_readiness(
     own: ReplicaId,
     mut membership: MembershipWatch,
@@ -43,7 +45,7 @@ pub(crate) fn follow_readiness(
     env.spawn.spawn("run.readiness", Box::pin(follow));
 }
 
-/// A node owns partitions only while it is ready and its disk takes writes.
+/// Spawns the task that lets this node own partitions only while it is ready and its disk is writable.
 pub(crate) fn follow_serving(
     readiness: &Readiness,
     engine: Arc<Engine>,

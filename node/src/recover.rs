@@ -1,4 +1,5 @@
-//! `sojournd --recover-majority`: the shell around [`crate::membership::recovery`].
+//! Implements `sojournd --recover-majority`. This module queries the other nodes and formats the report, and
+//! [`crate::membership::recovery`] contains the recovery logic.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -19,11 +20,11 @@ use sojourn_storage::store::Store;
 
 use crate::run::RunError;
 
-/// Lets the node of a data directory go on without the nodes named, which are lost for good.
-/// Says what was given up and what to do next.
+/// Removes the permanently `lost` nodes from the membership in this node's data directory, so that the
+/// cluster can continue without them. Returns a report of what was lost and what to do next.
 ///
 /// # Errors
-/// It may not, and why; then nothing has changed.
+/// Fails if recovery from this node is not allowed. The data directory is unchanged in that case.
 pub async fn recover_majority(
     config: &Config,
     env: &Environment,
@@ -57,15 +58,17 @@ pub async fn recover_majority(
     ))
 }
 
+/// Queries `node` for the end of its Raft log and its connected peers. Returns `None` if it does not respond.
 async fn ask(channels: &TlsChannels, node: &Node, own_end: (u64, u64)) -> Option<Heard> {
     let expected = PeerExpectation::Node { name: node.name.clone(), region: node.region.clone() };
     let mut client = ClusterServiceClient::new(channels.channel(&node.address, expected));
     let status = client.get_status(GetStatusRequest::default()).await.ok()?.into_inner();
-    // Another node may have its name and address by now.
+    // Check the replica ID, because another node may have taken over this name and address.
     status.node.as_ref().filter(|answering| answering.replica_id == u32::from(node.replica.0))?;
     let mut log_end = (status.raft_log_term, status.raft_log_index);
     if log_end == (0, 0) {
-        // A node of an earlier release tells only what it has applied.
+        // Nodes from earlier releases do not report the end of their Raft log, only the entries that they
+        // have applied.
         log_end = (own_end.0, client.list_members(ListMembersRequest {}).await.ok()?.into_inner().epoch);
     }
     let linked = status.peers.iter().filter(|peer| peer.connected);

@@ -12,11 +12,12 @@ use tokio::sync::Notify;
 use zeroize::Zeroizing;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// A changed file must stay the same for this long. Editors empty a file first, and empty grants would close every stream.
+/// How long a changed file must stay the same before it is reloaded. Editors truncate a file before they
+/// write it, and loading empty grants would close every stream.
 const SETTLE_TIME: Duration = Duration::from_millis(100);
 const EXPIRY_WARNING_INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Hashes of the files' contents.
+/// Content hashes of the TLS files and the grants file, for detecting changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Snapshot {
     tls: blake3::Hash,
@@ -24,7 +25,8 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    /// Take it before the files are loaded, so that no change in between is missed.
+    /// Hashes the files that `config` names. Call this before loading the files, so that a change in between
+    /// is not missed.
     pub(crate) fn take(config: &Config) -> Self {
         let TlsFiles { cert_file, key_file, ca_file, crl_file } = &config.tls;
         Self {
@@ -37,23 +39,26 @@ impl Snapshot {
 fn hash<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new();
     for content in paths.into_iter().map(|path| std::fs::read(path).map(Zeroizing::new)) {
+        // Include whether the read succeeded, so that an unreadable file differs from an empty one.
         hasher.update(&[u8::from(content.is_ok())]).update(content.as_ref().map_or(&[], |content| content));
     }
     hasher.finalize()
 }
 
+/// The background task that reloads certificates, grants and passwords.
 pub(crate) struct Reloader {
     pub(crate) config: Config,
     pub(crate) env: Environment,
     pub(crate) tls: NodeTls,
     pub(crate) access: Arc<Access>,
     pub(crate) passwords: Vec<Arc<Passwords>>,
-    /// Asks for a reload now, whether or not anything has changed.
+    /// Notified to request an immediate reload, without waiting for the next poll.
     pub(crate) requests: Arc<Notify>,
 }
 
 impl Reloader {
-    /// Runs until the runtime ends. A file that is unusable changes nothing.
+    /// Polls and reloads the files until the runtime shuts down. If a changed file is invalid, its previous
+    /// content stays in effect.
     pub(crate) async fn run(self, mut loaded: Snapshot) -> Option<()> {
         let reloader = Arc::new(self);
         let mut next_warning = Duration::ZERO;
@@ -63,6 +68,7 @@ impl Reloader {
                 tokio::time::timeout(POLL_INTERVAL, reloader.requests.notified()).await.is_ok();
             let mut current = reloader.blocking(|this| Snapshot::take(&this.config)).await?;
             let mut previous = loaded;
+            // Wait until two consecutive reads agree, so that a partially written file is not loaded.
             while current != previous && !is_requested {
                 tokio::time::sleep(SETTLE_TIME).await;
                 previous = current;
@@ -78,6 +84,8 @@ impl Reloader {
                 this.passwords.iter().for_each(|passwords| passwords.reload());
             };
             reloader.blocking(reload).await?;
+            // Update the hashes even if a reload failed, so that the same invalid file is not reported on
+            // every poll.
             loaded = current;
         }
     }

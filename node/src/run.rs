@@ -1,4 +1,4 @@
-//! A whole node, from its parts; the simulation runs this same function.
+//! Assembles a node from its components and runs it. `sojournd` and the simulator both use this code.
 
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
@@ -34,103 +34,103 @@ use crate::old_snapshot;
 use crate::readiness::{follow_readiness, follow_serving};
 use crate::reload::{Reloader, Snapshot};
 
-/// How long connections may take to close once nothing is under way on them.
+/// How long to wait during shutdown for idle connections to close.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Why a node cannot run, or ended early.
+/// An error that prevents a node from starting, or that stops it early.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// The configuration.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// The cluster key.
+    /// A key file cannot be loaded.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// The certificates.
+    /// The TLS certificates cannot be loaded.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The data directory.
+    /// The data directory cannot be opened or used.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The membership.
+    /// The node cannot join the cluster, or cannot remain a member.
     #[error(transparent)]
     Membership(#[from] MembershipError),
-    /// The engine.
+    /// The storage engine failed to start.
     #[error("cannot start the storage engine: {0}")]
     Engine(#[from] EngineError),
-    /// What clients may do.
+    /// The grants file is unreadable or invalid.
     #[error("{file} (access.grants_file): {error}")]
     Grants {
-        /// The file.
+        /// The path of the grants file.
         file: String,
-        /// What is wrong with it.
+        /// The problem with the grants file.
         error: GrantsError,
     },
-    /// The audit log.
+    /// The audit log cannot be opened.
     #[error("{0}")]
     Audit(String),
-    /// The address is taken or not this machine's.
+    /// The gRPC address is in use or does not belong to this machine.
     #[error("cannot listen on {address} (node.listen): {detail}")]
     Listen {
-        /// `node.listen`.
+        /// The configured `node.listen` address.
         address: String,
-        /// What the system said.
+        /// The operating system's error message.
         detail: String,
     },
-    /// The same of Redis clients, or their password.
+    /// The Redis port cannot be opened, or a Redis password file is unusable.
     #[error("cannot serve Redis clients: {0}")]
     Redis(String),
-    /// The passwords of `api.token_clients`.
+    /// A password file in `api.token_clients` is unusable.
     #[error("{0}")]
     TokenClients(String),
-    /// Serving.
+    /// The gRPC server failed.
     #[error(transparent)]
     Transport(#[from] TransportError),
-    /// What `--check` found.
+    /// The problems that `sojournd --check` found.
     #[error("{}", .0.join("\n"))]
     Check(Vec<String>),
-    /// What `--health` found.
+    /// `sojournd --health` failed, or the operations port cannot be opened.
     #[error("{0}")]
     Health(String),
-    /// The log filter.
+    /// Logging cannot be set up, for example because the log filter is invalid.
     #[error("{0}")]
     Logs(String),
-    /// The node has started from an old snapshot, and has prepared the disk for another start.
+    /// The node started from an old disk snapshot, and has prepared its disk for a restart.
     #[error("this node started from an old snapshot of its disk and must be restarted")]
     Restart,
-    /// The process must restart itself and cannot.
+    /// The process tried to restart itself and failed.
     #[error("the process cannot restart itself and must be started again: {0}")]
     Anew(std::io::Error),
-    /// Threads, signals.
+    /// The async runtime or the signal handlers cannot be set up.
     #[error("cannot start the async runtime: {0}")]
     Runtime(String),
 }
 
-/// What the process around a node shares with it.
+/// State that a node shares with the process that hosts it.
 #[derive(Clone, Default)]
 pub struct Process {
-    /// Whether the node can serve, as its health service tells it.
+    /// Whether the node can serve traffic, as its health service reports.
     pub serving: Arc<Readiness>,
-    /// Has certificates, grants and passwords reloaded immediately.
+    /// Notify this to reload certificates, grants and passwords immediately.
     pub reload_requests: Arc<Notify>,
-    /// The node's figures, once it is up.
+    /// The node's metrics. Set once the node has started.
     pub metrics: Arc<OnceLock<Metrics>>,
-    /// Introspection and revocation of tokens over HTTP, once the node is up.
+    /// The HTTP endpoints for token introspection and revocation. Set once the node has started.
     pub token_endpoints: Arc<OnceLock<TokenEndpoints>>,
-    /// The console, once the node is up.
+    /// The web console. Set once the node has started.
     pub console: Arc<OnceLock<Console>>,
-    /// Its log.
+    /// The process's logging handle, if it has set up logging.
     pub logs: Option<Arc<Logs>>,
-    /// Cores that it may use; 0: nobody tells.
+    /// The number of CPU cores available to the process, or 0 if unknown.
     pub cores: u32,
-    /// Cancelled once the disk has refused a write: the node takes none until it is started anew.
+    /// Canceled when a disk write fails. The node then rejects writes until it is restarted.
     pub disk_failed: CancellationToken,
 }
 
-/// Runs a node until `shutdown` completes, or it may not run any longer.
+/// Runs a node until `shutdown` completes or a fatal error occurs.
 ///
 /// # Errors
-/// What keeps the node from starting, or ended it.
+/// Returns the error that prevented the node from starting, or that stopped it.
 pub async fn run(
     config: Config,
     env: Environment,
@@ -140,15 +140,17 @@ pub async fn run(
     run_in(&Process::default(), config, env, store, shutdown).await
 }
 
-/// The same in a process that follows the node.
+/// Runs a node until `shutdown` completes or a fatal error occurs, and shares its readiness, metrics and
+/// console through `process`.
 ///
-/// It listens before anything else, so that a wrong address is told at once, and answers
-/// other nodes while it starts, since a new cluster is founded only once they have spoken. A stop
-/// takes no more calls, answers those that it took and hands what was written to its
-/// peers, in `api.drain_timeout_ms` at most; then it writes a checkpoint and syncs it.
+/// The node binds its ports early, so that a wrong address is reported immediately. It responds to other
+/// nodes while it starts, because they must reach each other to bootstrap a new cluster.
+///
+/// On shutdown, the node rejects new requests, finishes those in flight and sends its latest writes to its
+/// peers, all within `api.drain_timeout_ms`. It then writes a checkpoint and syncs it.
 ///
 /// # Errors
-/// What keeps the node from starting, or ended it.
+/// Returns the error that prevented the node from starting, or that stopped it.
 pub async fn run_in(
     process: &Process,
     config: Config,
@@ -157,6 +159,7 @@ pub async fn run_in(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
     config.validate()?;
+    // Hash the files before loading them, so that the reloader notices a change in between.
     let loaded = Snapshot::take(&config);
     let key = ClusterKey::read(&config.keys.cluster_key_file)?;
     let (cluster_id, identity) = (&config.node.cluster_id, config.node.identity());
@@ -176,7 +179,8 @@ pub async fn run_in(
     if let Some(problem) = token_clients.problem() {
         return Err(RunError::TokenClients(problem));
     }
-    // A node starts without it. The console then reports the problem at each login.
+    // An unusable console password does not prevent startup. The console reports the problem at each login
+    // attempt instead.
     let console_password = Arc::new(Passwords::read(config.console_passwords()));
     let access = open_access(&config, &key, &env)?;
     let (listener, lobby) = (SharedListener::new(listener), Lobby::default());
@@ -192,7 +196,7 @@ pub async fn run_in(
     tokio::pin!(shutdown);
     let node = tokio::select! {
         started = serve_while(&listener, tls.clone(), routes, &config.transport, &env, start) => started?,
-        // It may wait for others for long.
+        // Allow a shutdown during startup, which may wait a long time for other nodes.
         () = &mut shutdown => return Ok(()),
     };
     tracing::info!(
@@ -207,7 +211,7 @@ pub async fn run_in(
              IP address or host name"
         );
     }
-    // A process has one node.
+    // Each process runs only one node, so these cells are still empty.
     let _ = process.metrics.set(node.api.metrics());
     let _ = process.token_endpoints.set(node.api.token_endpoints(token_clients.clone()));
     let _ = process.console.set(Console::new(ConsoleParts {
@@ -224,8 +228,8 @@ pub async fn run_in(
     let (engine, members, disk_failed) =
         (node.engine.clone(), node.members.clone(), process.disk_failed.clone());
     let watch_disk = async move {
-        // Whichever part meets the failed disk first: without a write or a read of its own the engine would go on to
-        // acknowledge buffered writes.
+        // Raft may notice a disk failure first. Report it to the engine, which would otherwise keep
+        // acknowledging buffered writes until its own next disk access.
         tokio::select! {
             () = engine.failed() => {}
             failure = members.disk_failed() => engine.fail(&failure),
@@ -259,7 +263,7 @@ pub async fn run_in(
     ended
 }
 
-/// What clients may do, by the file that the configuration names.
+/// Opens the audit log and loads the grants file, if they are configured.
 fn open_access(config: &Config, key: &ClusterKey, env: &Environment) -> Result<Arc<Access>, RunError> {
     let has_audit = !config.audit.file.as_os_str().is_empty();
     let audit = has_audit.then(|| Audit::open(&config.audit, key.audit_key(), &config.node.name, env));
@@ -277,14 +281,16 @@ fn open_access(config: &Config, key: &ClusterKey, env: &Environment) -> Result<A
     Ok(Access::new(Some(grants), audit, env.clock.clone()))
 }
 
-/// Where Redis clients come in, if they may.
+/// The bound Redis port and the passwords of its users.
 struct RedisDoor {
     listener: RedisListener,
     passwords: Arc<Passwords>,
 }
 
 impl RedisDoor {
-    /// Listens at once, so that a wrong setting is told before the node has started.
+    /// Binds the Redis port and reads its passwords. Returns `None` if the port is disabled.
+    ///
+    /// This runs before the node starts, so that a wrong setting is reported immediately.
     async fn open(config: &Config, tls: &NodeTls, env: &Environment) -> Result<Option<Self>, RunError> {
         let listen = &config.redis.listen;
         if listen.is_empty() {
@@ -315,7 +321,7 @@ impl RedisDoor {
     }
 }
 
-/// The running parts of a node.
+/// The components of a running node.
 struct Node {
     channels: Arc<dyn PeerChannels>,
     engine: Arc<Engine>,
@@ -411,7 +417,7 @@ impl Node {
             .add_service(self.replication.service(self.api.forwarded()))
     }
 
-    /// Serves until the node is told to stop, or may not go on; then drains.
+    /// Drives `server` until `shutdown` completes or a fatal error occurs, and then shuts down gracefully.
     async fn supervise(
         &self,
         served: impl Future<Output = Result<(), TransportError>>,
@@ -430,27 +436,31 @@ impl Node {
         self.replication.set_serving(false);
         self.endings.stopping.cancel();
         tokio::select! {
-            // Who connects meanwhile is told to go elsewhere.
+            // Keep the server running during the drain, so that new requests are rejected with an error and
+            // can be retried on another node.
             _ = &mut served => {}
             drained = tokio::time::timeout(drain, self.drain()) => if drained.is_err() {
                 tracing::warn!("requests were still in flight when the node stopped");
             }
         }
-        // Links to other nodes keep their connections open until replication ends.
+        // Replication links keep their connections open, so shut replication down even if the drain timed
+        // out.
         self.replication.shutdown().await;
         self.endings.closing.cancel();
-        // What is still open now is idle, or of a client that does not hang up.
+        // Any connection that is still open is idle, or belongs to a client that does not disconnect.
         if !served.is_terminated() {
             let _ = tokio::time::timeout(CLOSE_TIMEOUT, served).await;
         }
         verdict
     }
 
-    /// Lets callers and peers go without a call or a write that is lost on its way.
+    /// Waits for in-flight requests to finish and for peers to receive this node's writes, so that the
+    /// shutdown loses neither.
     async fn drain(&self) {
         self.api.idle().await;
         self.replication.handed_over().await;
-        // From now on no peer passes calls on to this node, and streams of such calls end too.
+        // Once replication has stopped, peers no longer forward requests to this node, so their forwarding
+        // streams end too.
         self.replication.shutdown().await;
         self.api.streams_ended().await;
     }

@@ -1,4 +1,5 @@
-//! What the process tells those that started it, and hears from them.
+//! Integration with process supervisors: sends systemd notifications, and detects when the parent process
+//! exits.
 
 use std::ffi::OsStr;
 use std::io;
@@ -8,8 +9,8 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::sync::watch;
 
-/// Tells systemd when the node takes calls for the first time, and that its tasks still run, if it asks
-/// for that. Runs for ever.
+/// Notifies systemd when the node first becomes ready, and sends watchdog pings if the watchdog is enabled.
+/// Never returns.
 pub(crate) async fn tell_systemd(mut readiness: watch::Receiver<bool>) {
     let is_alive = async {
         if let Some(timeout) = watchdog_timeout() {
@@ -28,14 +29,16 @@ pub(crate) async fn tell_systemd(mut readiness: watch::Receiver<bool>) {
     std::future::pending().await
 }
 
-/// As sd_watchdog_enabled(3).
+/// Returns the systemd watchdog timeout, if the watchdog is enabled for this process. See
+/// `sd_watchdog_enabled(3)`.
 fn watchdog_timeout() -> Option<Duration> {
     let is_ours = std::env::var("WATCHDOG_PID").ok().is_none_or(|pid| pid == std::process::id().to_string());
     let microseconds = std::env::var("WATCHDOG_USEC").ok()?.parse().ok()?;
     (is_ours && microseconds > 0).then(|| Duration::from_micros(microseconds))
 }
 
-/// As sd_notify(3). The `sd-notify` crate does not support abstract sockets.
+/// Sends `state` to systemd, like `sd_notify(3)`. The `sd-notify` crate is not used because it does not
+/// support abstract sockets.
 fn notify(state: &str) {
     let Some(socket) = std::env::var_os("NOTIFY_SOCKET") else { return };
     let send = || UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &socket_address(&socket)?);
@@ -53,10 +56,11 @@ fn socket_address(socket: &OsStr) -> io::Result<SocketAddr> {
     SocketAddr::from_pathname(socket)
 }
 
-/// Completes once standard input ends: with the parent that holds its other end, however that ends.
+/// Waits until standard input is closed. This detects that the parent process holding the pipe has exited,
+/// even if it was killed.
 pub(crate) async fn parent_ends() {
     let (sender, ended) = oneshot::channel();
-    // A thread of its own, which the end of the process does not wait for.
+    // Use a detached thread, so that the blocking read does not delay the process's exit.
     std::thread::spawn(move || {
         let read = io::copy(&mut io::stdin(), &mut io::sink());
         drop(sender.send(read));

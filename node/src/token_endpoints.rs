@@ -1,4 +1,5 @@
-//! `POST /introspect` (RFC 7662) and `POST /revoke` (RFC 7009) at the operations port, and the login of their clients.
+//! The HTTP handlers for `POST /introspect` (RFC 7662) and `POST /revoke` (RFC 7009) on the operations port,
+//! including client authentication.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -17,13 +18,15 @@ use serde::Deserialize;
 use serde_json::json;
 use sojourn_grpc::{Credentials, TokenEndpoints, Unanswered};
 
-/// Other fields, such as `token_type_hint`, say nothing that matters here.
+/// The form body of an introspection or revocation request. Other fields, such as `token_type_hint`, are
+/// ignored.
 #[derive(Deserialize)]
 struct Asked {
     token: String,
-    /// For session ids, which do not say it themselves.
+    /// The namespace to look in when `token` is a session ID, which does not identify its namespace.
     namespace: Option<String>,
-    /// With `client_secret`, the alternative to Basic authentication that many libraries default to.
+    /// The client's name. Many OAuth libraries send `client_id` and `client_secret` instead of using Basic
+    /// authentication.
     client_id: Option<String>,
     client_secret: Option<String>,
 }
@@ -37,6 +40,7 @@ impl Asked {
     }
 }
 
+/// The token endpoints, which are set once the node has started.
 pub(crate) type Shared = Arc<OnceLock<TokenEndpoints>>;
 type Given = Result<Form<Asked>, FormRejection>;
 
@@ -77,7 +81,8 @@ async fn revoke(
     revoked.await.map_or_else(|why| unanswered(&why), |()| StatusCode::OK.into_response())
 }
 
-/// The answer to a client that may not read metrics; none if it may.
+/// Authenticates and authorizes a request for `/metrics`. Returns the error response, or `None` if the client
+/// may read the metrics.
 pub(crate) async fn refusal_of_metrics(
     endpoints: &Shared,
     from: SocketAddr,
@@ -97,7 +102,7 @@ fn starting() -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, "the node is starting\n").into_response()
 }
 
-/// An error that OAuth has a name for (RFC 6749, section 5.2).
+/// Builds a 400 response with a standard OAuth error code (RFC 6749, section 5.2).
 fn refused(error: &str) -> Response {
     (StatusCode::BAD_REQUEST, Json(json!({ "error": error }))).into_response()
 }
@@ -130,8 +135,10 @@ fn unanswered(why: &Unanswered) -> Response {
     }
 }
 
-/// What Basic authentication may mean. OAuth libraries form-encode both parts (RFC 6749, section 2.3.1); curl and
-/// Prometheus do not.
+/// Parses a Basic `Authorization` header, and returns both possible interpretations of the credentials.
+///
+/// OAuth libraries form-encode the name and password (RFC 6749, section 2.3.1), but curl and Prometheus do
+/// not.
 fn basic(headers: &HeaderMap) -> Option<Vec<Credentials>> {
     let given = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (scheme, encoded) = given.split_once(' ')?;

@@ -1,9 +1,9 @@
-//! How the plan's clients differ from each other at the full level.
+//! Decides which simulated clients retry failed requests at the full level.
 
-/// Whether the client library makes further attempts for a client. A call that may be repeated
-/// elsewhere can then reach more than one node, which the oracle allows for.
+/// Returns whether the client library retries the requests of `client`. A retried request can reach more than
+/// one node, which the oracle takes into account.
 ///
-/// The other half of the clients make one attempt only, so that their answers are certain.
+/// Even-numbered clients make only one attempt, so that their results are unambiguous.
 pub(crate) fn may_send_elsewhere(client: u16) -> bool {
     !client.is_multiple_of(2)
 }

@@ -1,21 +1,21 @@
-//! Runs that did not hold.
+//! Describes why a simulated run failed.
 
 use crate::plan::Plan;
 use crate::prose::{Names, with_names};
 use crate::record::Outcome;
 use crate::run::RunError;
 
-/// What a run that did not hold has broken.
+/// The reason that a run failed: an invariant violation or a panic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failing {
-    /// The invariant's id, or "panic".
+    /// The ID of the violated invariant, such as `I6`, or `panic` if the run did not finish.
     pub invariant: String,
-    /// What was seen and what should have been, on one line; nodes by name.
+    /// A one-line description of the observed and the expected behavior.
     pub detail: String,
 }
 
 impl Failing {
-    /// None if the run of the plan held.
+    /// Returns the failure in a run's result, or `None` if the run passed.
     #[must_use]
     pub fn of(plan: &Plan, outcome: &Result<Outcome, RunError>) -> Option<Self> {
         match outcome {
@@ -24,7 +24,8 @@ impl Failing {
         }
     }
 
-    /// None if nothing is broken at the end of the plan's run.
+    /// Returns the invariant violation of a finished run, with node numbers replaced by node names. Returns
+    /// `None` if the run passed.
     #[must_use]
     pub fn shown_by(plan: &Plan, outcome: &Outcome) -> Option<Self> {
         let violation = outcome.violation.as_ref()?;
@@ -33,7 +34,8 @@ impl Failing {
     }
 }
 
-/// What the product says in a panic stays as it is: its numbers are not the plan's.
+/// Does not replace node numbers with names, because the numbers in a panic message are not the plan's node
+/// IDs.
 impl From<&RunError> for Failing {
     fn from(error: &RunError) -> Self {
         Self { invariant: "panic".to_owned(), detail: on_one_line(&error.to_string()) }

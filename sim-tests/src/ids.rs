@@ -1,16 +1,17 @@
-//! What clients know of a session's ids: as tabs of one browser, they tell each other.
+//! Tracks the IDs that a session has had. All simulated clients share this knowledge, like the tabs of one
+//! browser.
 
 use std::collections::BTreeSet;
 
 use crate::plan::Shows;
 use crate::record::IdName;
 
-/// The ids that clients were given.
+/// The IDs of one session that clients have received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct KnownIds {
-    /// In the order in which they were given.
+    /// The IDs in the order in which clients received them, oldest first.
     given: Vec<IdName>,
-    /// Those of which a node said that they were replaced.
+    /// The IDs that a node has rejected because a rotation replaced them.
     refused: BTreeSet<IdName>,
 }
 
@@ -21,19 +22,19 @@ impl Default for KnownIds {
 }
 
 impl KnownIds {
-    /// A rotation gave this one, or the session was created anew.
+    /// Records `id` as the newest ID, after a rotation or after the session was created again.
     pub(crate) fn give(&mut self, id: IdName) {
         self.given.retain(|known| *known != id);
         self.given.push(id);
         self.refused.remove(&id);
     }
 
-    /// A node said that it was replaced: nobody shows it any more, except on purpose.
+    /// Records that a node rejected `id` as replaced. Clients then prefer the IDs that were not rejected.
     pub(crate) fn refuse(&mut self, id: IdName) {
         self.refused.insert(id);
     }
 
-    /// The one that a call shows.
+    /// Returns the ID that a request presents for the given choice.
     pub(crate) fn shown(&self, which: Shows) -> IdName {
         let newest = self.newest();
         match which {
@@ -45,7 +46,8 @@ impl KnownIds {
         }
     }
 
-    /// All of them, those first that are likely to be accepted.
+    /// Iterates over all IDs, starting with those that are most likely to be accepted: newest first, with the
+    /// rejected IDs last.
     pub(crate) fn likeliest_first(&self) -> impl Iterator<Item = IdName> + '_ {
         let of = |refused| self.given.iter().rev().filter(move |id| self.refused.contains(id) == refused);
         of(false).chain(of(true)).copied()

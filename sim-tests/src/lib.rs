@@ -1,8 +1,7 @@
-//! Deterministic simulation of the shipped node and client library.
+//! Deterministic simulation of the production node and client library.
 //!
-//! A [`plan`] says what will be done and what will go wrong; [`run`] runs it at
-//! the core level or the full level; the [`record`] of what happened is judged
-//! by one oracle and one set of invariants.
+//! A [`plan`] describes the cluster, the workload and the faults. [`run`] executes a plan at the core level
+//! or the full level. At both levels, the same oracle and invariants check the [`record`] of events.
 
 #[cfg(not(tokio_unstable))]
 compile_error!(

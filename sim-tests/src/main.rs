@@ -1,9 +1,9 @@
-//! `sojourn-sim`: runs clusters of the shipped node and client in one process,
-//! breaks them as a seed says, and checks what must hold.
+//! `sojourn-sim` runs a cluster of production nodes and clients in one process, injects the faults that a
+//! seed selects, and checks the invariants.
 
 mod cli;
 
-/// Runs are made of small allocations: they take a tenth less time with this one.
+/// Simulations make many small allocations, and take about 10% less time with mimalloc.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

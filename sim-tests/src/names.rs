@@ -1,19 +1,19 @@
-//! Finding things by their names, with help for who mistypes one.
+//! Looks up items by name, and suggests similar names after a typo.
 
-/// How near a name must come to be offered, from 0 to 1.
+/// The minimum Jaro-Winkler similarity, from 0 to 1, for a name to be suggested.
 const NEAR: f64 = 0.75;
 
-/// A name that nothing has.
+/// The error for a name that matches no item.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown {what} {name:?}; {}", offer(near, all))]
 pub struct Unknown {
-    /// What was looked for.
+    /// The kind of item that was looked up, such as `scenario`.
     pub what: &'static str,
-    /// The name that was given.
+    /// The name that was not found.
     pub name: String,
-    /// Names that come near, the nearest first.
+    /// Up to three similar names, most similar first.
     pub near: Vec<String>,
-    /// All names.
+    /// All names that would have matched an item.
     pub all: Vec<String>,
 }
 
@@ -24,10 +24,10 @@ fn offer(near: &[String], all: &[String]) -> String {
     }
 }
 
-/// The thing of a name.
+/// Returns the candidate that is called `name`. `kind` describes the candidates in the error message.
 ///
 /// # Errors
-/// [`Unknown`], if nothing has this name.
+/// Returns [`UnknownName`] if no candidate has this name.
 pub(crate) fn find_in<'a, T>(
     what: &'static str,
     name: &str,

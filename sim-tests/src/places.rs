@@ -1,34 +1,35 @@
-//! The nodes and regions that a fault names, and whether a plan has them.
+//! Validates plans, and renumbers the nodes and regions that a fault refers to.
 
 use crate::plan::{Fault, NodeId, Plan};
 
-/// A plan that names something that it does not have.
+/// The reason that a plan is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlanError {
-    /// Nothing to run.
+    /// The plan has no regions, or has a region without nodes.
     #[error("the plan has no {0}")]
     Without(&'static str),
-    /// A fault names a node or a region beyond those there are.
+    /// A fault refers to a node or region that does not exist.
     #[error("fault {fault} refers to a node or region that is not in the plan")]
     FaultPlace {
-        /// Its index.
+        /// The fault's index in the plan.
         fault: usize,
     },
-    /// An operation names a client or a session beyond those there are.
+    /// An operation refers to a client or session that does not exist.
     #[error("operation {operation} refers to a client or session that is not in the plan")]
     OperationPlace {
-        /// Its index.
+        /// The operation's index in the plan.
         operation: usize,
     },
-    /// Faults or operations are not in the order of their times.
+    /// The faults or the operations are not sorted by time.
     #[error("the {0} are not ordered by time")]
     Order(&'static str),
 }
 
-/// Refuses a plan that names what it does not have. Plans that are drawn never do; files may.
+/// Checks that a plan is sorted by time, and refers only to nodes, regions, clients and sessions that exist.
+/// Generated plans are always valid, but a plan from a file may not be.
 ///
 /// # Errors
-/// [`PlanError`] names the first thing that is wrong.
+/// Returns a [`PlanError`] for the first problem found.
 pub fn validate(plan: &Plan) -> Result<(), PlanError> {
     let shape = &plan.shape;
     if shape.regions.is_empty() {
@@ -42,6 +43,7 @@ pub fn validate(plan: &Plan) -> Result<(), PlanError> {
     let node = |id: NodeId| (u32::from(id.0) < nodes).then_some(id);
     let region = |index: u16| (usize::from(index) < regions).then_some(index);
     for (fault, planned) in plan.faults.iter().enumerate() {
+        // Both mappings keep valid numbers and drop the others, so only an invalid fault changes.
         if renumber(&planned.fault, node, region).as_ref() != Some(&planned.fault) {
             return Err(PlanError::FaultPlace { fault });
         }
@@ -60,7 +62,7 @@ pub fn validate(plan: &Plan) -> Result<(), PlanError> {
     Ok(())
 }
 
-/// The nodes at the start and all that faults may add.
+/// Returns the number of initial nodes plus the number of nodes that the plan's faults may add.
 fn nodes_ever(plan: &Plan) -> u32 {
     let added = plan.faults.iter().map(|planned| match planned.fault {
         Fault::AddNode { .. } | Fault::ClonedDisk { .. } | Fault::WrongKey { .. } => 1,
@@ -72,8 +74,10 @@ fn nodes_ever(plan: &Plan) -> u32 {
     u32::from(plan.shape.nodes()) + added.sum::<u32>()
 }
 
-/// The fault with its nodes and regions under other numbers; none if one of them
-/// has no other number. Of a side of a partition, nodes without one are left out.
+/// Returns a copy of `fault` with its node and region numbers mapped through the given functions.
+///
+/// Returns `None` if a node or region has no mapping. In a list of nodes, such as one side of a network
+/// partition, unmapped nodes are dropped instead, unless that leaves the list empty.
 pub(crate) fn renumber(
     fault: &Fault,
     node: impl Fn(NodeId) -> Option<NodeId>,
@@ -96,6 +100,7 @@ pub(crate) fn renumber(
     Some(fault)
 }
 
+/// The individual nodes, the regions and the optional node list that a fault refers to.
 type Places<'a> = (Vec<&'a mut NodeId>, Vec<&'a mut u16>, Option<&'a mut Vec<NodeId>>);
 
 fn places(fault: &mut Fault) -> Places<'_> {

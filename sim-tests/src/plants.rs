@@ -1,4 +1,4 @@
-//! Looks for planted faults: a simulator that never found a fault proves nothing.
+//! Searches for seeds that expose injected bugs, which shows that the simulator can detect real ones.
 
 use sojourn_node::injected_bugs::InjectedBug;
 
@@ -7,43 +7,48 @@ use crate::plan::{Level, Plan, draw};
 use crate::scenarios::{self, Scenario};
 use crate::{Failing, run, run_planted};
 
-/// A planted fault that was found.
+/// The result of a search that detected an injected bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Find {
-    /// How many seeds it took.
+    /// The number of seeds that were tried, including the one that exposed the bug.
     pub seeds: u64,
-    /// The seed that showed it.
+    /// The seed that exposed the bug.
     pub seed: u64,
-    /// The invariant that broke, or "panic".
+    /// The ID of the violated invariant, or `panic` if the run did not finish.
     pub invariant: String,
 }
 
-/// The level at which a plant is looked for.
+/// Returns the simulation level at which to search for an injected bug.
 #[must_use]
 pub fn level_of(plant: InjectedBug) -> Level {
     if plant.is_in_core() { Level::Core } else { Level::Full }
 }
 
-/// The plant of a name.
+/// Returns the injected bug that is called `name`.
 ///
 /// # Errors
-/// [`Unknown`] lists the names that come near, or all of them.
+/// Returns [`UnknownName`], which lists similar names or all names.
 pub fn find(name: &str) -> Result<InjectedBug, Unknown> {
     find_in("injected bug", name, InjectedBug::ALL.iter().map(|plant| (plant.name(), *plant)))
 }
 
-/// Tries seeds from 0 upwards until the plant breaks an invariant in a plan that
-/// holds without it. None if so many seeds do not show it. Plans are of the scenario, if one is named.
+/// Tries seeds from 0 upward until a run fails with the bug and passes without it. Returns `None` if the
+/// first `seeds_max` seeds do not expose the bug.
+///
+/// If `scenario` is set, it supplies the plans.
 pub fn hunt(plant: InjectedBug, scenario: Option<&Scenario>, seeds_max: u64) -> Option<Find> {
     (0..seeds_max).find_map(|seed| {
         let plan = plan_of(plant, scenario, seed);
         let failing = Failing::of(&plan, &run_planted(&plan, plant))?;
+        // A plan that also fails without the bug has found a real problem, and says nothing about the
+        // injected one.
         let is_due_to_the_plant = Failing::of(&plan, &run(&plan, false)).is_none();
         is_due_to_the_plant.then_some(Find { seeds: seed + 1, seed, invariant: failing.invariant })
     })
 }
 
-/// A plan drawn freely, unless the plant shows only in a scene that is seldom drawn.
+/// Returns the plan to run for a seed. Without an explicit `scenario`, the plan is random, except for bugs
+/// that random plans rarely expose. Each of those bugs has a default scenario.
 fn plan_of(plant: InjectedBug, scenario: Option<&Scenario>, seed: u64) -> Plan {
     let level = level_of(plant);
     let shows_in = match plant {

@@ -1,4 +1,4 @@
-//! Runs a plan.
+//! Runs a plan on a dedicated thread, at the plan's simulation level.
 
 use std::any::Any;
 use std::cell::RefCell;
@@ -7,37 +7,38 @@ use crate::plan::{Level, Plan};
 use crate::record::{Outcome, Recorder};
 use crate::{core_level, full_level};
 
-/// A plan that cannot be run at all; no statement about the product.
+/// The error for a run that could not finish, because the simulation failed or the simulated code panicked.
+/// Invariant violations are reported in the run's outcome instead.
 #[derive(Debug, thiserror::Error)]
 #[error("the simulation could not finish: {0}")]
 pub struct RunError(pub String);
 
-/// The name of the thread that a simulation runs in.
+/// The name of every thread that runs a simulation. The panic hook uses it to recognize those threads.
 pub const SIMULATION_THREAD: &str = "simulation";
 
 thread_local! {
     static PLAYED: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
-/// Which plan the calling thread runs; none if it runs none.
+/// Returns a description of the plan that this thread is running, or `None` outside a simulation thread.
 #[must_use]
 pub fn played_here() -> Option<String> {
     PLAYED.with_borrow(Clone::clone)
 }
 
-/// Runs a plan in a thread of its own, so that nothing thread-local carries over
-/// from one run to the next. `keep` keeps the timeline, for a report.
+/// Runs a plan on a new thread, so that no thread-local state carries over from one run to the next. If
+/// `keep_timeline` is true, the outcome includes every event, as a report requires.
 ///
 /// # Errors
-/// [`RunError`] if the simulation itself failed, a panic of the product included.
+/// Returns [`RunError`] if the simulation failed or the simulated code panicked.
 pub fn run(plan: &Plan, keep: bool) -> Result<Outcome, RunError> {
     in_its_thread(plan, keep, || {})
 }
 
-/// Runs a plan with a planted fault active in its thread, and nowhere else.
+/// Runs a plan with an injected bug enabled. The bug affects only this run's thread.
 ///
 /// # Errors
-/// [`RunError`] if the simulation itself failed, a panic of the product included.
+/// Returns [`RunError`] if the simulation failed or the simulated code panicked.
 #[cfg(feature = "planted-bugs")]
 pub fn run_planted(
     plan: &Plan,
@@ -74,7 +75,7 @@ fn in_its_thread(
     })
 }
 
-/// What a panic said.
+/// Returns the message in a panic payload, or `no message` if the payload is not a string.
 #[must_use]
 pub fn panic_message(payload: &(dyn Any + Send)) -> &str {
     let said = payload.downcast_ref::<String>().map(String::as_str);

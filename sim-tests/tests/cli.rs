@@ -1,4 +1,4 @@
-//! Bad input at the built command: each gets a clear error and the exit code for wrong use.
+//! Tests of the `sojourn-sim` binary. Invalid input must produce a clear error and the usage exit code.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -11,7 +11,7 @@ fn sojourn_sim(args: &[&str]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_sojourn-sim")).args(args).output().unwrap()
 }
 
-/// What is said on standard error; the exit code must be that of wrong use.
+/// Runs the simulator, asserts that it exits with a usage error, and returns its standard error.
 fn refusal(args: &[&str]) -> String {
     let output = sojourn_sim(args);
     let said = String::from_utf8(output.stderr).unwrap();
@@ -80,7 +80,7 @@ fn a_report_of_a_run_that_broke_is_written_and_fails() {
         sojourn_sim(&["report", "--plan", plan, "-o", page]).status.code()
     };
     assert_eq!(exit_code(&draw(24, Level::Core)), Some(0));
-    // In most plans not all replicas are equal at once.
+    // Most plans cannot converge instantly, so a limit of 0 ms violates I17.
     let breaks = |seed| exit_code(&Plan { converge_ms_max: 0, ..draw(seed, Level::Core) }) == Some(1);
     assert!((24..48).any(breaks));
     assert!(std::fs::read_to_string(&page).unwrap().contains("I17 violated"));

@@ -1,4 +1,5 @@
-//! The same seed in fresh processes gives the same trace; another seed, another one.
+//! Tests that a seed produces the same trace in every process, and that different seeds produce different
+//! traces.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -11,7 +12,7 @@ const SEEDS: [u64; 3] = [1, 2, 3];
 
 fn trace_hash(seed: u64, level: &str) -> String {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sojourn-sim"));
-    // A larger environment moves the stack, and with it every address that might be hashed.
+    // The size of the environment shifts the stack, and with it any address that might leak into the trace.
     command.env("SHIFT", "x".repeat(seed as usize * 100 + 1));
     let output = command.args(["hash", &seed.to_string(), "--level", level]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

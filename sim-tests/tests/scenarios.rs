@@ -1,4 +1,4 @@
-//! Every scenario holds, for a handful of seeds; `sojourn-sim run --scenario NAME` does more.
+//! Runs every scenario with a few seeds. To run more seeds, use `sojourn-sim run --scenario NAME`.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

@@ -1,22 +1,22 @@
-//! Which cores a process runs on. Only Linux lets a program choose them.
+//! CPU affinity for the processes that a benchmark starts. It has an effect only on Linux.
 
 #[cfg(target_os = "linux")]
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 
 use sojourn_toolkit::error::CliError;
 
-/// A part of the cores that this process may use.
+/// A subset of the CPU cores that this process is allowed to use.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Cores {
     First,
-    /// All but the first; that one if there is no other.
+    /// All cores except the first, or the only core on a single-core machine.
     Others,
 }
 
-/// Does work whose child processes stay on some cores.
+/// Runs `work` so that the child processes it starts are pinned to `cores`.
 ///
-/// A child inherits the cores of the thread that starts it. The benchmark is the future that `main` blocks on, so it
-/// stays on one thread.
+/// A child process inherits the CPU affinity of the thread that starts it. The benchmark is the future that
+/// `main` blocks on, so it never moves to another thread.
 #[cfg(target_os = "linux")]
 pub(super) async fn on<T>(
     cores: Cores,

@@ -1,4 +1,4 @@
-//! Figures beside those of an earlier run, for example of the build before a change.
+//! Compares benchmark results with a saved baseline (`--against`), such as a run before a code change.
 
 use std::path::Path;
 
@@ -9,11 +9,13 @@ use sojourn_toolkit::output::Table;
 use super::labels::label;
 use super::report::{Report, number};
 
-/// What an earlier run has printed as JSON.
+/// The results of an earlier benchmark run, parsed from its JSON output.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Earlier {
+    /// The results of each workload in the baseline run.
     loads: Vec<Load>,
+    /// The named metrics of the baseline run.
     figures: Vec<Figure>,
 }
 
@@ -32,7 +34,7 @@ struct Figure {
     value: f64,
 }
 
-/// One figure of both runs.
+/// The value of one metric in the baseline run and in the current run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub(crate) struct Compared {
     name: String,
@@ -41,7 +43,7 @@ pub(crate) struct Compared {
 }
 
 impl Earlier {
-    /// Reads the file of an earlier run.
+    /// Reads a baseline from a file created with `sojourn --output json bench`.
     pub(crate) fn read(file: &Path) -> Result<Self, CliError> {
         let shown = file.display();
         let bytes =
@@ -51,7 +53,7 @@ impl Earlier {
             CliError::Usage(format!("{shown} is not a saved benchmark result: {why}; {made}"))
         };
         let text = std::str::from_utf8(&bytes).map_err(|_| unusable("it is not UTF-8 text".into()))?;
-        // Some editors and shells put a mark before the text.
+        // Some editors and shells add a byte order mark.
         let text = text.trim_start_matches('\u{feff}');
         let earlier: Self = serde_json::from_str(text).map_err(|error| unusable(error.to_string()))?;
         if earlier.loads.is_empty() && earlier.figures.is_empty() {
@@ -60,7 +62,7 @@ impl Earlier {
         Ok(earlier)
     }
 
-    /// What both runs have.
+    /// Returns a comparison for each metric that appears both in this baseline and in `report`.
     pub(crate) fn compare(&self, report: &Report) -> Vec<Compared> {
         let mut all = Vec::new();
         for load in &report.loads {
@@ -82,7 +84,7 @@ fn compared(name: String, (before, now): (f64, f64)) -> Compared {
     Compared { name, before, now }
 }
 
-/// The comparison for people.
+/// Formats the comparisons as a table that includes the ratio of each current value to its baseline.
 pub(crate) fn table(all: &[Compared]) -> Table {
     let mut table = Table::new(["METRIC", "BEFORE", "NOW", "NOW / BEFORE"]);
     for Compared { name, before, now } in all {

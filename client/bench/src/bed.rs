@@ -1,4 +1,4 @@
-//! The cluster that is measured.
+//! Starts, inspects and stops the local cluster that a benchmark measures.
 
 use std::path::Path;
 use std::time::Duration;
@@ -16,28 +16,30 @@ use super::proc;
 use crate::args::BenchArgs;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to look for a cluster that may not run.
+/// The timeout for checking whether an existing cluster is already running.
 const LOOK_MAX: Duration = Duration::from_secs(2);
 
-/// A running cluster, started here or before.
+/// The cluster that a benchmark measures. Either the benchmark started it, or it was already running.
 pub(crate) struct Bed {
     state: ClusterState,
+    /// The node processes. `None` if the cluster was already running.
     cluster: Option<LocalCluster>,
-    /// Where the node that takes unary calls tells its metrics, if it was started here.
+    /// The address of the first node's operations port, which serves metrics. Set only for temporary
+    /// clusters.
     operations: Option<String>,
-    /// The port where that node takes Redis clients, likewise.
+    /// The first node's Redis port. Set only for temporary clusters.
     redis_port: Option<u16>,
-    /// Removed with it.
+    /// The data directory of a temporary cluster, which is deleted on drop.
     _folder: Option<TempDir>,
 }
 
 impl Bed {
-    /// A new cluster in a temporary folder.
+    /// Starts a new cluster in a temporary directory.
     pub(crate) async fn temporary(args: &BenchArgs, regions: Vec<String>) -> Result<Self, CliError> {
         Self::with(args, regions, |_| ()).await
     }
 
-    /// The same, whose nodes keep sessions as the settings say.
+    /// Starts a temporary cluster whose nodes use the given storage engine settings.
     pub(crate) async fn with_engine(
         args: &BenchArgs,
         regions: Vec<String>,
@@ -46,7 +48,7 @@ impl Bed {
         Self::with(args, regions, |plan| plan.engine = engine).await
     }
 
-    /// The same, whose nodes check grants and a limit, and keep an audit log.
+    /// Starts a temporary cluster with access control, a rate limit and the audit log enabled.
     pub(crate) async fn guarded(args: &BenchArgs, regions: Vec<String>) -> Result<Self, CliError> {
         Self::with(args, regions, |plan| plan.is_guarded = true).await
     }
@@ -61,6 +63,7 @@ impl Bed {
             .tempdir()
             .map_err(|error| CliError::io("cannot create a temporary directory", error))?;
         let nodes = regions.len() * usize::from(args.nodes);
+        // Each node needs three ports: gRPC, operations and Redis.
         let base_port = free_base_port(3 * nodes)?;
         let mut plan = Plan::new(folder.path(), &shape(args, Some(regions)), Some(base_port))?;
         set(&mut plan);
@@ -69,7 +72,7 @@ impl Bed {
         Self::start(plan, Some(folder)).await
     }
 
-    /// The cluster of a folder; started if it does not run.
+    /// Connects to the cluster in `dir`. Creates or starts the cluster first if necessary.
     pub(crate) async fn of_folder(args: &BenchArgs, dir: &Path) -> Result<Self, CliError> {
         if let Some(state) = ClusterState::find(dir)? {
             if client(&state, None, LOOK_MAX).await.is_ok() {
@@ -90,55 +93,55 @@ impl Bed {
         Ok(Self { state, cluster: Some(cluster), operations, redis_port, _folder: folder })
     }
 
-    /// Where it is.
+    /// Returns the cluster's regions, node addresses and certificate paths.
     pub(crate) fn state(&self) -> &ClusterState {
         &self.state
     }
 
-    /// The region that takes the load.
+    /// Returns the first region, which receives the benchmark's requests.
     pub(crate) fn region(&self) -> &str {
         self.state.regions.first().map(String::as_str).unwrap_or_default()
     }
 
-    /// Whether there are others.
+    /// Returns the second region, or `None` for a single-region cluster.
     pub(crate) fn other_region(&self) -> Option<&str> {
         self.state.regions.get(1).map(String::as_str)
     }
 
-    /// The node that takes unary calls.
+    /// Returns the first node of the first region, which receives the unary gRPC requests.
     pub(crate) fn node(&self) -> Result<&NodeEntry, CliError> {
         let mut nodes = self.state.nodes_of(self.region());
         nodes.next().ok_or_else(|| CliError::Failed("the cluster has no nodes".into()))
     }
 
-    /// Where that node tells its metrics, if it is known.
+    /// Returns the address at which the first node serves metrics, or `None` unless the cluster is temporary.
     pub(crate) fn operations(&self) -> Option<&str> {
         self.operations.as_deref()
     }
 
-    /// Where each node tells its metrics, if they were started here.
+    /// Returns the metrics address of every node. The list is empty unless the cluster is temporary.
     pub(crate) fn all_operations(&self) -> Vec<String> {
         self.state.nodes.iter().filter_map(|node| self.cluster.as_ref()?.plan().operations(node)).collect()
     }
 
-    /// The processes, to stop and start nodes.
+    /// Returns the handle for stopping and starting nodes. Fails if the benchmark did not start the cluster.
     pub(crate) fn processes(&self) -> Result<&LocalCluster, CliError> {
         self.cluster
             .as_ref()
             .ok_or_else(|| CliError::Failed("the cluster was not started by the benchmark".into()))
     }
 
-    /// Where that node takes Redis clients, if it is known.
+    /// Returns the first node's Redis port, or `None` unless the cluster is temporary.
     pub(crate) fn redis_port(&self) -> Option<u16> {
         self.redis_port
     }
 
-    /// A client of one region.
+    /// Connects a client to `region`.
     pub(crate) async fn client(&self, region: &str) -> Result<Client, CliError> {
         client(&self.state, Some(region), TIMEOUT).await
     }
 
-    /// What all nodes, or those of one region, say about themselves.
+    /// Fetches the status of every node in `region`, or of all nodes if `region` is `None`.
     pub(crate) async fn statuses(
         &self,
         client: &Client,
@@ -151,7 +154,8 @@ impl Bed {
         Ok(statuses)
     }
 
-    /// Whether all sessions have been removed, so that only the records of their users are left.
+    /// Returns whether all sessions have been deleted, leaving only the principal records of the given number
+    /// of users.
     pub(crate) async fn has_only_users(&self, client: &Client, users: usize) -> Result<bool, CliError> {
         // A cluster also keeps a few records for itself, such as the marker of the Redis key format.
         const OWN_RECORDS_MAX: u64 = 16;
@@ -159,31 +163,35 @@ impl Bed {
         Ok(records <= users as u64 + OWN_RECORDS_MAX)
     }
 
-    /// CPU time of all nodes so far, in microseconds, as the operating system
-    /// tells them; none if one does not say.
+    /// Returns the total CPU time that all nodes have used, in microseconds, or `None` if any node does not
+    /// report its CPU time.
     pub(crate) async fn cpu_us(&self, client: &Client) -> Option<u64> {
         let statuses = self.statuses(client, None).await.ok()?;
         let times = statuses.iter().map(|status| Some(status.cpu_us_total).filter(|cpu_us| *cpu_us > 0));
         times.sum()
     }
 
-    /// Memory of all node processes that is in RAM, in bytes, if they were started here.
+    /// Returns the total resident memory (RSS) of all node processes in bytes, or `None` if the benchmark did
+    /// not start them.
     pub(crate) async fn process_bytes(&self) -> Option<u64> {
         self.counted(proc::resident_bytes).await
     }
 
-    /// The sum of what the system counts for each node process, if they were started here.
+    /// Calls `read_stat` with the process ID of each node and sums the results. Returns `None` if the
+    /// benchmark did not start the nodes, or if any value is unavailable.
     pub(crate) async fn counted(&self, count: fn(u32) -> Option<u64>) -> Option<u64> {
         let reports = self.cluster.as_ref()?.report().await;
         reports.iter().map(|node| count(node.pid?)).sum()
     }
 
-    /// Bytes that all node processes have had written to the disk so far, if they were started here.
+    /// Returns the total bytes that all node processes have written to disk, or `None` if the benchmark did
+    /// not start them.
     pub(crate) async fn written_bytes(&self) -> Option<u64> {
         self.counted(proc::written_bytes).await
     }
 
-    /// Stops the first node and starts it again with its data.
+    /// Restarts the first node with its existing data and waits until it is ready. Does nothing if the
+    /// benchmark did not start the cluster.
     pub(crate) async fn restart(&self) -> Result<(), CliError> {
         let Some(cluster) = &self.cluster else { return Ok(()) };
         let name = &self.node()?.name;
@@ -191,7 +199,7 @@ impl Bed {
         cluster.wait_node(name).await
     }
 
-    /// Stops what was started here.
+    /// Stops the cluster if the benchmark started it.
     pub(crate) async fn stop(self) -> Result<(), CliError> {
         match &self.cluster {
             Some(cluster) => cluster.stop().await,

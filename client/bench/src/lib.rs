@@ -1,4 +1,5 @@
-//! `sojourn bench`: how fast, at what cost, beside a bare tonic server.
+//! `sojourn bench`: measures throughput, latency and resource usage, with a bare tonic echo server and Redis
+//! as baselines.
 
 mod affinity;
 mod against;
@@ -31,12 +32,14 @@ use self::report::Report;
 use self::sessions::Content;
 use crate::args::{BenchArgs, Part};
 
-/// Load alone needs no second region, which would take its share of the machine.
+/// The default region for load benchmarks. There is only one, because a second region would compete for this
+/// machine's CPU.
 const LOAD_REGIONS: [&str; 1] = ["eu"];
-/// Convergence needs one.
+/// The default regions for the cross-region replication benchmarks.
 const REMOTE_REGIONS: [&str; 2] = ["eu", "us"];
 
-/// Measures what is wanted; `data` names a cluster's folder.
+/// Runs the selected benchmarks, or stops early on Ctrl-C. `data_dir` is the directory of a local cluster to
+/// measure instead of a temporary cluster.
 pub async fn run(data: Option<&Path>, args: BenchArgs, output: &Output) -> Result<(), CliError> {
     args.mix().map_err(CliError::Usage)?;
     if args.callers > args.sessions.max(1) * 1_000 {
@@ -54,6 +57,7 @@ async fn measure(data: Option<&Path>, args: &BenchArgs, output: &Output) -> Resu
             "this is a debug build; for meaningful results, use `cargo run --release --bin sojourn -- bench`",
         );
     }
+    // Read the baseline first, so that an invalid file is reported before the benchmarks run.
     let earlier = args.against.as_deref().map(Earlier::read).transpose()?;
     let (mut report, progress) = (Report::default(), Progress::new(output));
     let mut far_bed = None;
@@ -61,6 +65,7 @@ async fn measure(data: Option<&Path>, args: &BenchArgs, output: &Output) -> Resu
         progress.step("starting a cluster");
         let bed = start(data, args, &LOAD_REGIONS).await?;
         near(&bed, args, &progress, &mut report).await;
+        // A cluster with several regions is kept for the cross-region benchmarks.
         if bed.other_region().is_some() { far_bed = Some(bed) } else { bed.stop().await? }
     }
     if args.wants(&regions::PARTS) {
@@ -104,6 +109,7 @@ async fn measure(data: Option<&Path>, args: &BenchArgs, output: &Output) -> Resu
         let part = "memory under session churn";
         report.part(&progress, part, async |report| turnover::run(args, &progress, report).await).await;
     }
+    // The remaining benchmarks are not in the default set. They run only if `--only` names them.
     if args.only.contains(&Part::Life) {
         let part = "memory and disk over the session lifecycle";
         report.part(&progress, part, async |report| life::run(args, &progress, report).await).await;
@@ -127,7 +133,7 @@ async fn measure(data: Option<&Path>, args: &BenchArgs, output: &Output) -> Resu
 
 async fn near(bed: &Bed, args: &BenchArgs, progress: &Progress, report: &mut Report) {
     let content = Content { fields: args.fields, value_bytes: args.value_bytes };
-    // First, while the process has nothing else to keep.
+    // Measure memory first, before other benchmarks have created sessions.
     if args.wants(&[Part::Memory]) {
         let measured = async |report: &mut Report| {
             memory::run(bed, &bed.client(bed.region()).await?, content, report).await
@@ -152,7 +158,8 @@ async fn start(data: Option<&Path>, args: &BenchArgs, default: &[&str]) -> Resul
     Bed::temporary(args, args.regions.clone().unwrap_or_else(default)).await
 }
 
-/// A cluster of its own where the folder's has but one region.
+/// Returns a cluster for the cross-region benchmarks. Uses the cluster in `data_dir` only if no load or
+/// memory benchmark is selected, and otherwise starts a temporary cluster with at least two regions.
 async fn start_far(data: Option<&Path>, args: &BenchArgs) -> Result<Bed, CliError> {
     let only_far = !args.wants(&loads::PARTS) && !args.wants(&[Part::Memory]);
     if only_far && data.is_some() {

@@ -1,35 +1,37 @@
-//! What the operating system counts for a process, from Linux's `/proc`.
+//! Reads the resource usage of a process from the Linux `/proc` file system.
 
-/// One scheduler tick in microseconds: `USER_HZ` is 100 on every architecture.
+/// The length of one clock tick in microseconds. `/proc` reports CPU time in ticks, and `USER_HZ` is 100.
 const TICK_US: u64 = 10_000;
 
-/// User and system time of a process so far, in microseconds; none without `/proc`.
+/// Returns the user plus system CPU time of a process in microseconds, or `None` if `/proc` is unavailable.
 pub(crate) fn cpu_us(pid: u32) -> Option<u64> {
     parse_cpu(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
-/// Memory of a process that is in RAM, in bytes; none without `/proc`.
+/// Returns the resident memory (RSS) of a process in bytes, or `None` if `/proc` is unavailable.
 pub(crate) fn resident_bytes(pid: u32) -> Option<u64> {
     parse_memory(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "VmRSS:")
 }
 
-/// The same without the pages of its program, which the system takes away and brings back at any time.
+/// Returns the anonymous resident memory of a process in bytes. This excludes file-backed pages such as the
+/// binary, which the kernel can evict and reload at any time.
 pub(crate) fn anonymous_bytes(pid: u32) -> Option<u64> {
     parse_memory(&std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?, "RssAnon:")
 }
 
-/// Bytes that a process has had written to the disk so far; none without `/proc`.
+/// Returns the total bytes that a process has written to disk, or `None` if `/proc` is unavailable.
 pub(crate) fn written_bytes(pid: u32) -> Option<u64> {
     parse_written(&std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?)
 }
 
-/// Bytes that a process has read from files and sockets so far; none without `/proc`.
+/// Returns the total bytes that a process has read from files and sockets, or `None` if `/proc` is
+/// unavailable.
 pub(crate) fn read_bytes(pid: u32) -> Option<u64> {
     let io = std::fs::read_to_string(format!("/proc/{pid}/io")).ok()?;
     io.lines().find_map(|line| line.strip_prefix("rchar: "))?.trim().parse().ok()
 }
 
-/// Sockets that a process has open; none without `/proc`.
+/// Returns the number of open sockets of a process, or `None` if `/proc` is unavailable.
 pub(crate) fn sockets(pid: u32) -> Option<u64> {
     let targets = std::fs::read_dir(format!("/proc/{pid}/fd"))
         .ok()?
@@ -37,8 +39,11 @@ pub(crate) fn sockets(pid: u32) -> Option<u64> {
     Some(targets.filter(|target| target.to_string_lossy().starts_with("socket:")).count() as u64)
 }
 
-/// proc(5): `utime` and `stime` are fields 14 and 15; the name in field 2 may hold spaces.
+/// Parses the CPU time in microseconds from `/proc/PID/stat`, where `utime` and `stime` are fields 14 and 15
+/// (see proc(5)).
 fn parse_cpu(stat: &str) -> Option<u64> {
+    // The process name in field 2 may contain spaces and parentheses, so count fields from its closing
+    // parenthesis.
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_ascii_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;

@@ -1,4 +1,4 @@
-//! What was measured, as tables for people and as one document for programs.
+//! Collects benchmark results and prints them as tables or as one JSON document.
 
 use serde::Serialize;
 use sojourn_toolkit::error::CliError;
@@ -9,75 +9,75 @@ use super::against::{self, Compared};
 use super::labels::label;
 use super::load::Measured;
 
-/// All results so far.
+/// The results of one `sojourn bench` run.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Report {
-    /// One a load.
+    /// The throughput and latency of each workload.
     pub(crate) loads: Vec<LoadResult>,
-    /// Everything else, and the ratios of the loads.
+    /// Individual metrics, such as memory usage and ratios between workloads.
     pub(crate) figures: Vec<Figure>,
-    /// What was left out, and why.
+    /// Messages for the user, such as why a benchmark was skipped.
     pub(crate) notes: Vec<String>,
-    /// What could not be measured.
+    /// The benchmarks that failed.
     pub(crate) failed: Vec<FailedPart>,
-    /// The figures of an earlier run beside these, if one was named.
+    /// The comparison with the baseline run. Empty unless `--against` was given.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) compared: Vec<Compared>,
 }
 
-/// A part without its figures.
+/// A benchmark that failed, with its error.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct FailedPart {
-    /// What was to be measured.
+    /// The title of the benchmark.
     pub(crate) part: String,
-    /// Why it was not.
+    /// The error message that explains the failure.
     pub(crate) error: String,
 }
 
-/// One load.
+/// The throughput, latency and CPU cost measured for one workload.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct LoadResult {
-    /// What was done.
+    /// The workload's name, which `--against` uses to match results between runs.
     pub(crate) name: String,
-    /// Calls that succeeded while measuring.
+    /// The number of requests that succeeded during the measurement.
     pub(crate) calls: u64,
-    /// Calls that failed.
+    /// The number of requests that failed during the measurement.
     pub(crate) errors: u64,
-    /// Why the first of them failed.
+    /// The error message of the first failed request.
     pub(crate) first_error: Option<String>,
-    /// Calls a second.
+    /// Successful requests per second.
     pub(crate) rate_per_s: f64,
-    /// CPU time of the server for one call.
+    /// Server CPU time per request, in microseconds.
     pub(crate) server_cpu_us: Option<f64>,
-    /// Calls a second that one core of the server can answer.
+    /// The requests per second that one server core could handle, derived from `server_cpu_us`.
     pub(crate) rate_per_core_per_s: Option<f64>,
-    /// Half of the calls took no longer than this.
+    /// The median latency, in microseconds.
     pub(crate) p50_us: u64,
-    /// 90 % did not.
+    /// The 90th percentile latency, in microseconds.
     pub(crate) p90_us: u64,
-    /// 99 % did not.
+    /// The 99th percentile latency, in microseconds.
     pub(crate) p99_us: u64,
-    /// 99.9 % did not.
+    /// The 99.9th percentile latency, in microseconds.
     pub(crate) p999_us: u64,
-    /// The slowest.
+    /// The maximum latency, in microseconds.
     pub(crate) max_us: u64,
 }
 
-/// One number, beside what it is meant to reach.
+/// A single measured value, with its unit and design target.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Figure {
-    /// What it is.
+    /// The metric's name, which `--against` uses to match results between runs.
     pub(crate) name: String,
-    /// How much.
+    /// The measured value, expressed in `unit`.
     pub(crate) value: f64,
-    /// Of what.
+    /// The unit of `value`. Empty for ratios and counts.
     pub(crate) unit: String,
-    /// What the design aims at, or nothing.
+    /// The design target as display text, such as `≤ 2.5`. Empty if there is no target.
     pub(crate) target: String,
 }
 
 impl LoadResult {
-    /// Sums up a load.
+    /// Summarizes a workload's measurement as throughput, CPU cost and latency percentiles.
     pub(crate) fn new(name: &str, measured: &Measured) -> Self {
         let at = |quantile| measured.latency_us.value_at_quantile(quantile);
         let server_cpu_us = measured.cpu_us_per_call();
@@ -99,13 +99,14 @@ impl LoadResult {
 }
 
 impl Report {
-    /// Adds one number.
+    /// Adds a metric to the report. `unit` and `target` may be empty.
     pub(crate) fn figure(&mut self, name: &str, value: f64, unit: &str, target: &str) {
         let (name, unit, target) = (name.to_owned(), unit.to_owned(), target.to_owned());
         self.figures.push(Figure { name, value, unit, target });
     }
 
-    /// Measures a part. Others follow also if it fails.
+    /// Runs one benchmark. A failure is recorded in the report instead of being returned, so that later
+    /// benchmarks still run.
     pub(crate) async fn part(
         &mut self,
         progress: &Progress,
@@ -118,8 +119,10 @@ impl Report {
         }
     }
 
+    /// Checks that every benchmark succeeded.
+    ///
     /// # Errors
-    /// A part could not be measured.
+    /// At least one benchmark failed.
     pub(crate) fn outcome(&self) -> Result<(), CliError> {
         match self.failed.len() {
             0 => Ok(()),
@@ -127,7 +130,7 @@ impl Report {
         }
     }
 
-    /// Prints everything.
+    /// Prints the results as tables or JSON, followed by any notes and errors.
     pub(crate) fn print(&self, output: &Output) {
         output.json(self);
         if !self.loads.is_empty() {
@@ -180,7 +183,7 @@ impl Report {
     }
 }
 
-/// Three digits that count, or all before the point.
+/// Formats a number to about three significant digits, without rounding its integer part.
 pub(crate) fn number(value: f64) -> String {
     match value.abs() {
         size if size >= 100.0 => format!("{value:.0}"),

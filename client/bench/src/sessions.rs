@@ -1,4 +1,4 @@
-//! The sessions that the calls are about.
+//! Creates the sessions that the benchmarks read and write.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,25 +8,25 @@ use futures::{StreamExt, TryStreamExt, stream};
 use sojourn_client::{Auth, Changes, Client, SessionId};
 use sojourn_toolkit::error::CliError;
 
-/// Their namespace.
+/// The namespace of all benchmark sessions.
 pub(crate) const NAMESPACE: &str = "bench";
 
-/// The shape of a session.
+/// The number and size of the attributes in a benchmark session.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Content {
-    /// Attributes.
+    /// The number of attributes per session.
     pub(crate) fields: u32,
-    /// Bytes of each value.
+    /// The size of each attribute value, in bytes.
     pub(crate) value_bytes: u32,
 }
 
 impl Content {
-    /// The name of an attribute.
+    /// Returns the name of attribute `number`, wrapping around at the attribute count.
     pub(crate) fn field(self, number: u64) -> String {
         format!("f{}", number % u64::from(self.fields.max(1)))
     }
 
-    /// A value that differs from call to call.
+    /// Returns an attribute value that starts with the bytes of `number`, so that successive writes differ.
     pub(crate) fn value(self, number: u64) -> Bytes {
         let mut value = vec![0x61; self.value_bytes as usize];
         for (byte, digit) in value.iter_mut().zip(number.to_le_bytes()) {
@@ -35,26 +35,26 @@ impl Content {
         value.into()
     }
 
-    /// All attributes.
+    /// Returns changes that set every attribute of the session.
     pub(crate) fn whole(self) -> Changes {
         (0..u64::from(self.fields))
             .fold(Changes::new(), |changes, field| changes.set(self.field(field), self.value(field)))
     }
 }
 
-/// Whose the sessions are.
+/// Whether benchmark sessions have a logged-in user.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Users {
-    /// Nobody has logged in.
+    /// The sessions have no login.
     None,
-    /// Each is the login of a user of its own.
+    /// Each session is logged in as a different user.
     Each,
 }
 
-/// How long one of many sessions may take to be made.
+/// The request timeout for creating one session during bulk creation, in milliseconds.
 const PATIENCE_MS: u32 = 60_000;
 
-/// Makes sessions that end after a time whatever happens, each the login of a user of its own.
+/// Creates `count` sessions with the given absolute timeout. Each session is logged in as a different user.
 pub(crate) async fn create_until(
     client: &Client,
     content: Content,
@@ -66,7 +66,7 @@ pub(crate) async fn create_until(
     let create = |number| async move {
         let changes = content.whole().auth(Auth::new(format!("user-{number}")));
         let call = client.create(NAMESPACE).changes(changes).absolute_timeout_ms(ends_after_ms);
-        // Writes wait while the disk falls behind.
+        // Use a long timeout, because the node delays writes when its disk falls behind.
         let call = call.timeout_ms(PATIENCE_MS);
         Ok::<_, CliError>(call.await?.id)
     };
@@ -75,7 +75,7 @@ pub(crate) async fn create_until(
     Ok(ids.into())
 }
 
-/// Makes sessions, so many at a time.
+/// Creates `count` sessions, with up to `concurrency` requests in flight.
 pub(crate) async fn create(
     client: &Client,
     content: Content,

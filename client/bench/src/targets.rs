@@ -1,4 +1,5 @@
-//! Ways to call the cluster.
+//! Workload targets that send requests to the cluster, either through the client library or as unary gRPC
+//! requests.
 
 use std::sync::Arc;
 
@@ -13,14 +14,14 @@ use super::echo::Size;
 use super::load::{Kind, Operation, Target};
 use super::sessions::{Content, NAMESPACE};
 
-/// What every way needs.
+/// The sessions and settings from which a workload target builds its requests.
 #[derive(Clone)]
 pub(crate) struct Calls {
-    /// The sessions.
+    /// The IDs of the sessions that the requests read and write.
     pub(crate) sessions: Arc<[SessionId]>,
-    /// Their shape.
+    /// The number and size of the attributes in each session.
     pub(crate) content: Content,
-    /// How writes are kept.
+    /// The durability level of writes and touches.
     pub(crate) durability: Durability,
 }
 
@@ -65,11 +66,11 @@ impl Calls {
     }
 }
 
-/// Through the client library.
+/// A workload target that sends requests through the client library.
 pub(crate) struct Library {
-    /// The client.
+    /// The client that sends the requests.
     pub(crate) client: Client,
-    /// What to call.
+    /// The sessions and settings used to build each request.
     pub(crate) calls: Calls,
 }
 
@@ -91,16 +92,16 @@ impl Target for Library {
     }
 }
 
-/// One unary call each.
+/// A workload target that sends each operation as a unary gRPC request, bypassing the client library.
 pub(crate) struct Unary {
-    /// To one node.
+    /// The connection to the node that receives all requests.
     pub(crate) channel: Channel,
-    /// What to call.
+    /// The sessions and settings used to build each request.
     pub(crate) calls: Calls,
 }
 
 impl Unary {
-    /// How many bytes a read and a write have on the wire.
+    /// Sends one read and one write, and returns their encoded message sizes in that order.
     pub(crate) async fn sizes(&self) -> Result<(Size, Size), CliError> {
         let mut client = SessionServiceClient::new(self.channel.clone());
         let refused =

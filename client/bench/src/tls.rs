@@ -1,4 +1,5 @@
-//! The same TLS as between clients and nodes, for bare servers and channels.
+//! Mutual TLS setup for the echo server and for raw gRPC channels. It matches the TLS that clients and nodes
+//! use.
 
 use std::net::Ipv4Addr;
 use std::path::Path;
@@ -18,12 +19,13 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
-/// The windows of a node; the client library's differ only in size.
+/// The HTTP/2 flow-control window per stream. It matches a node's window; the client library uses a different
+/// size.
 pub(crate) const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-/// As above, for a whole connection.
+/// The HTTP/2 flow-control window per connection. It matches a node's window.
 pub(crate) const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 
-/// The server's side of a handshake: TLS 1.3, certificates on both sides.
+/// Builds a server configuration for TLS 1.3 that requires client certificates.
 pub(crate) fn server(ca: &Path, cert: &Path, key: &Path) -> Result<Arc<ServerConfig>, CliError> {
     let provider = Arc::new(ring::default_provider());
     let verifier =
@@ -38,11 +40,12 @@ pub(crate) fn server(ca: &Path, cert: &Path, key: &Path) -> Result<Arc<ServerCon
     Ok(Arc::new(config))
 }
 
-/// A channel to `host:port` with the certificate of the cluster's client.
+/// Opens a gRPC channel to `address` (`host:port`), authenticating with the cluster's client certificate.
 pub(crate) async fn channel(state: &ClusterState, address: &str) -> Result<Channel, CliError> {
     let tls = TlsConnector::from(client(state)?);
     let target = address.to_owned();
     let unreachable = |error| CliError::Unreachable(format!("cannot connect to {address}: {error}"));
+    // The scheme is `http` because the connector below performs the TLS handshake, not tonic.
     Endpoint::from_shared(format!("http://{address}"))
         .map_err(unreachable)?
         .initial_stream_window_size(STREAM_WINDOW_BYTES)

@@ -55,7 +55,7 @@ fn main() -> ExitCode {
     };
     let named = cli.access.named(&matches).map_err(CliError::Usage);
     let outcome = named.and_then(|named| runtime.block_on(run(cli, named, &output)));
-    // A proxy or a stream may still be waiting for bytes that never come.
+    // Do not wait for background work: a proxy or a stream may be blocked on input that never arrives.
     runtime.shutdown_background();
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -63,7 +63,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Usage errors quote the argument, which may be a URL with a password.
+/// Removes credentials from a usage error. Such errors quote the invalid argument, which may be a URL with a
+/// password.
 fn without_credentials(mut error: clap::Error) -> clap::Error {
     for kind in [ContextKind::InvalidArg, ContextKind::InvalidValue, ContextKind::InvalidSubcommand] {
         if let Some(ContextValue::String(text)) = error.get(kind) {
@@ -80,6 +81,7 @@ fn report(output: &Output, error: &CliError) -> ExitCode {
 
 async fn run(cli: Cli, named: Option<Named>, output: &Output) -> Result<(), CliError> {
     let access = cli.access;
+    // Resolve the cluster lazily, so that offline commands work even if the selected context is invalid.
     let place = || Place::find(&access, named);
     match cli.command {
         Command::Up(args) => commands::up::run(&access.data_dir(), args, output).await,

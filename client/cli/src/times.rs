@@ -1,28 +1,30 @@
-//! Times as people read them: moments in UTC, and how far they are from now.
+//! Formats UTC timestamps, durations and relative times for display.
 
 use time::UtcDateTime;
 
-/// "2026-11-21T21:03:05.017Z" of milliseconds since the Unix epoch.
+/// Formats a Unix time in milliseconds as RFC 3339, such as "2026-11-21T21:03:05.017Z".
 pub(crate) fn utc(unix_ms: u64) -> String {
     let ((year, month, day), (hour, minute, second)) = date_and_time(unix_ms);
     let ms = unix_ms % 1_000;
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{ms:03}Z")
 }
 
-/// "2026-11-21 21:03:05 UTC", for people.
+/// Formats a Unix time in milliseconds for display, such as "2026-11-21 21:03:05 UTC".
 pub(crate) fn moment(unix_ms: u64) -> String {
     let ((year, month, day), (hour, minute, second)) = date_and_time(unix_ms);
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
 }
 
-/// "20261121T210305Z", for names of files.
+/// Formats a Unix time in milliseconds for use in a file name, such as "20261121T210305Z".
 pub(crate) fn stamp(unix_ms: u64) -> String {
     let ((year, month, day), (hour, minute, second)) = date_and_time(unix_ms);
     format!("{year:04}{month:02}{day:02}T{hour:02}{minute:02}{second:02}Z")
 }
 
-/// "29 min", "11 h 59 min": the largest unit of which there are two at least, and what is left of
-/// hours and days in the next one; rounded down.
+/// Formats a duration for display, rounded down, such as "29 min" or "11 h 59 min".
+///
+/// Uses the largest unit that gives a value of at least 2. Days and hours are followed by the remainder in
+/// the next smaller unit.
 pub(crate) fn duration(ms: u64) -> String {
     const UNITS: [(&str, u64); 5] =
         [("days", 86_400_000), ("h", 3_600_000), ("min", 60_000), ("s", 1_000), ("ms", 1)];
@@ -37,7 +39,7 @@ pub(crate) fn duration(ms: u64) -> String {
     }
 }
 
-/// "in 29 min", "3 h ago", "now".
+/// Formats `at_ms` relative to `now_ms`, such as "in 29 min", "3 h ago" or "now".
 pub(crate) fn from_now(at_ms: u64, now_ms: u64) -> String {
     match at_ms.abs_diff(now_ms) {
         0..1_000 => "now".to_owned(),

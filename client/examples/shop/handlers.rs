@@ -1,5 +1,5 @@
-//! The shop's request handlers. Each product has its own session key, so carts that are changed concurrently
-//! in two regions merge product by product.
+//! The shop's request handlers. Each product's quantity is a separate session attribute, so carts that are
+//! changed concurrently in two regions merge product by product.
 
 use std::collections::BTreeMap;
 
@@ -38,7 +38,7 @@ fn one() -> u32 {
     1
 }
 
-/// A real shop would check a password here.
+/// Logs the user in. A real shop would check a password here.
 pub(crate) async fn log_in(session: Session, Form(login): Form<Login>) -> Result<String, Failure> {
     if login.user.is_empty() || login.user.len() > 64 {
         return Err((StatusCode::BAD_REQUEST, "user must be 1 to 64 bytes long\n".to_owned()));

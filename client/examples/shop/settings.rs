@@ -10,7 +10,7 @@ use sojourn_client::{ClientConfig, TlsConfig};
 pub(crate) struct Settings {
     /// The port to listen on, at 127.0.0.1.
     pub(crate) port: u16,
-    /// How to connect to the Sojourn cluster.
+    /// The settings for connecting to the Sojourn cluster.
     pub(crate) client: ClientConfig,
 }
 

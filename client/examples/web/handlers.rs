@@ -31,7 +31,7 @@ pub(crate) struct Cart {
     items: BTreeMap<&'static str, i64>,
 }
 
-/// Each field is stored as a separate session attribute.
+/// The visitor's preferences. Each field is stored as a separate session attribute.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Preferences {
@@ -50,7 +50,7 @@ pub(crate) async fn welcome(session: WebSession) -> Result<String, WebError> {
     Ok(format!("visit {}\n", session.counter("visits").await?))
 }
 
-/// A real application would check a password here.
+/// Logs the user in. A real application would check a password here.
 pub(crate) async fn log_in(
     session: WebSession,
     headers: HeaderMap,

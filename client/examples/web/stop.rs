@@ -3,7 +3,7 @@
 use std::future::Future;
 use std::io;
 
-/// Completes on Ctrl-C, or on the SIGTERM that service managers send.
+/// Returns a future that completes on Ctrl-C, or on the SIGTERM that service managers send.
 #[cfg(unix)]
 pub(crate) fn signal() -> io::Result<impl Future<Output = ()>> {
     use tokio::signal::unix::{SignalKind, signal};
@@ -13,7 +13,7 @@ pub(crate) fn signal() -> io::Result<impl Future<Output = ()>> {
     })
 }
 
-/// Completes on Ctrl-C.
+/// Returns a future that completes on Ctrl-C.
 #[cfg(not(unix))]
 pub(crate) fn signal() -> io::Result<impl Future<Output = ()>> {
     Ok(async { drop(tokio::signal::ctrl_c().await) })

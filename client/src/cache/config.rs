@@ -1,4 +1,4 @@
-//! How much is kept, and for how long.
+//! The read cache's size and age limits.
 
 use crate::config::{ConfigError, check};
 

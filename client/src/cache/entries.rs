@@ -1,4 +1,5 @@
-//! A bounded map, of which the oldest entry goes first: it is the first to be too old.
+//! The read cache's bounded map. It evicts the oldest entry first, because that entry is usually the next to
+//! expire.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -8,14 +9,14 @@ use tokio::time::Instant;
 use super::{FeedKey, Key};
 use crate::model::{Read, Session};
 
-/// What an entry takes beside the session's content, roughly.
+/// The approximate memory that an entry uses in addition to the session's content, in bytes.
 const ENTRY_BYTES: usize = 512;
 
 pub(super) struct Entry {
-    /// The id that it was read by.
+    /// The hash of the session ID that the read used.
     pub(super) id: [u8; blake3::OUT_LEN],
     pub(super) read: Read,
-    /// The token that it was read with.
+    /// The causal token that the read sent.
     pub(super) shown: Bytes,
     pub(super) usable_until: Instant,
 }
@@ -25,10 +26,12 @@ type SessionHash = [u8; blake3::OUT_LEN];
 pub(super) struct Entries {
     entries_max: usize,
     bytes_max: usize,
-    /// One a session, whichever of its ids it was read by.
+    /// One entry per session, whichever of its IDs was used to read it. Each value is (sequence number, size
+    /// in bytes, entry).
     by_session: HashMap<SessionHash, (u64, usize, Entry)>,
+    /// Sessions by insertion sequence number, oldest first.
     by_age: BTreeMap<u64, SessionHash>,
-    /// By the name that the change feed knows them by.
+    /// Sessions by their change feed key.
     by_feed_key: HashMap<FeedKey, SessionHash>,
     next_age: u64,
     bytes: usize,
@@ -42,6 +45,7 @@ impl Entries {
 
     pub(super) fn get(&mut self, key: &Key, token: &[u8], now: Instant) -> Option<Read> {
         let (_, _, entry) = self.by_session.get(&key.session)?;
+        // Another ID of the same session may have been rotated away or forged, so only a node can accept it.
         if entry.id != key.id {
             return None;
         }
@@ -49,6 +53,8 @@ impl Entries {
             self.remove(&key.session);
             return None;
         }
+        // Causal tokens are opaque to the client, so the entry is known to cover only the tokens that its
+        // read sent or returned.
         let covered = token.is_empty() || token == entry.shown || token == entry.read.token.as_bytes();
         covered.then(|| entry.read.clone())
     }
@@ -77,7 +83,7 @@ impl Entries {
         }
     }
 
-    /// Forgets the sessions of a principal.
+    /// Removes all sessions of a principal.
     pub(super) fn remove_of(&mut self, principal: &str) {
         let is_its = |(_, _, entry): &&(u64, usize, Entry)| entry.read.session.principal() == Some(principal);
         let sessions: Vec<FeedKey> = self
@@ -89,7 +95,7 @@ impl Entries {
         sessions.iter().for_each(|feed_key| self.remove_told(feed_key));
     }
 
-    /// Forgets what was read of a session, by whichever id.
+    /// Removes a session's entry, whichever of its IDs was used to read it.
     pub(super) fn remove(&mut self, session: &SessionHash) {
         if let Some((age, bytes, entry)) = self.by_session.remove(session) {
             self.by_age.remove(&age);

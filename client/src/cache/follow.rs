@@ -1,4 +1,4 @@
-//! Dropping what the change feed says is old.
+//! Invalidates read cache entries from the change feed.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::error::Error;
 use crate::runtime;
 use crate::watch::{Watch, WatchEvent, WatchKind};
 
-/// The pause before a feed that was refused is asked for again.
+/// The delay before each attempt to resubscribe after the change feed fails.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// A guard returned by [`Client::follow_cache`]. Until it is dropped, change feed events evict the
@@ -33,6 +33,8 @@ impl Client {
     pub async fn follow_cache(&self, namespace: &str) -> Result<CacheFollow, Error> {
         check("read_cache", self.cache().is_some(), "must be set to use follow_cache")?;
         let watch = self.watch(namespace).await?;
+        // Clear the cache only after subscribing, so that no change falls between a cached read and the start
+        // of the feed.
         self.cache().into_iter().for_each(ReadCache::forget_all);
         let (alive, ended) = oneshot::channel();
         runtime::spawn(follow_until(ended, self.clone(), namespace.to_owned(), watch));
@@ -60,7 +62,7 @@ async fn follow(client: &Client, namespace: &str, mut watch: Watch) {
                 Err(error) => tracing::debug!(%error, "read cache failed to reconnect to the change feed"),
             }
         };
-        // Whatever happened in between was not told.
+        // The new feed starts from now, so events during the outage were missed.
         cache.forget_all();
     }
 }
@@ -69,7 +71,7 @@ fn heed(cache: &ReadCache, event: &WatchEvent) {
     match (&event.kind, &event.principal) {
         (WatchKind::Missed { .. }, _) => cache.forget_all(),
         (WatchKind::LoggedOut { .. }, Some(principal)) => cache.log_out(principal),
-        // Everybody.
+        // A logout without a principal covers the whole namespace.
         (WatchKind::LoggedOut { .. }, None) => cache.forget_all(),
         _ => cache.tell(event.key),
     }

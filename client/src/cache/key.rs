@@ -1,15 +1,16 @@
-//! Which session an entry is of.
+//! The key of a read cache entry.
 
 use crate::routing::first_id;
 
 const SEPARATOR: &[u8] = &[0];
 
-/// Hashes of a namespace and an id: the cache keeps no ids.
+/// Identifies a cache entry by hashes of the namespace and session ID, so that the cache stores no secret
+/// IDs.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Key {
-    /// The same for all ids that the session ever has.
+    /// The hash of the session's original ID, which stays the same across rotations.
     pub(super) session: [u8; blake3::OUT_LEN],
-    /// Of the id as it was shown.
+    /// The hash of the full session ID that the caller presented.
     pub(super) id: [u8; blake3::OUT_LEN],
 }
 
@@ -23,6 +24,7 @@ impl Key {
         Self { session: hash(first_id(id)), id: hash(id) }
     }
 
+    /// Returns the index of the write counter that covers this session.
     pub(super) fn stripe(&self) -> usize {
         self.session[0].into()
     }

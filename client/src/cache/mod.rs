@@ -1,4 +1,4 @@
-//! What was read a moment ago, for an application that would rather be a little late.
+//! The optional client-side read cache, which trades bounded staleness for lower read latency.
 
 mod config;
 mod entries;
@@ -23,13 +23,13 @@ use entries::{Entries, Entry};
 pub(crate) use key::Key;
 use told::Told;
 
-/// What stands for a session in the change feed.
+/// The session key that identifies a session in the change feed.
 type FeedKey = [u8; 16];
 
-/// Sessions are told apart in so many ways when a write meets a read.
+/// The number of write counters. Sessions are hashed to these stripes to detect a write that overlaps a read.
 const STRIPES: usize = 256;
 
-/// Reads of one client, until they are too old.
+/// Caches one client's session reads until they expire or are invalidated.
 pub(crate) struct ReadCache {
     config: ReadCacheConfig,
     kept: Mutex<Kept>,
@@ -37,19 +37,20 @@ pub(crate) struct ReadCache {
 
 struct Kept {
     entries: Entries,
-    /// Beginnings and ends of writes through this client, by [`Key::stripe`].
+    /// One counter per [`Key::stripe`], incremented when this client starts or finishes a write.
     writes: [u64; STRIPES],
-    /// What the change feed told last.
+    /// The sessions that the change feed invalidated most recently.
     told: Told,
 }
 
-/// A read that is under way.
+/// The cache's state at the start of a read, used to decide whether the read's result may be cached.
 pub(crate) struct Ticket {
     key: Key,
     sent: Instant,
-    /// The stripe's writes before the read. A read that met a write may be from before it.
+    /// The stripe's write counter at the start of the read. If the counter has changed since, the result may
+    /// be stale.
     writes: u64,
-    /// How much the change feed had told before the read.
+    /// The total number of change feed invalidations at the start of the read.
     told: u64,
 }
 
@@ -59,12 +60,13 @@ impl ReadCache {
         Self { config, kept: Mutex::new(Kept { entries, writes: [0; STRIPES], told: Told::default() }) }
     }
 
-    /// A read that is not too old and known to have seen what `token` names.
+    /// Returns the cached read, if it has not expired and is known to cover the causal token.
     pub(crate) fn get(&self, key: &Key, token: &[u8]) -> Option<Read> {
         self.kept.lock().entries.get(key, token, runtime::now())
     }
 
-    /// To be called before a read is sent: its age counts from here.
+    /// Records the start of a read. Call this before sending the request, because the entry's age counts from
+    /// here.
     pub(crate) fn begin(&self, key: Key) -> Ticket {
         let (writes, told) = {
             let kept = self.kept.lock();
@@ -73,21 +75,24 @@ impl ReadCache {
         Ticket { key, sent: runtime::now(), writes, told }
     }
 
-    /// Keeps what a read brought, until the session expires by the nodes' `clock`. `shown`: the
-    /// token that it was made with.
+    /// Caches the result of a read, unless a write or an invalidation overlapped the read. The entry lasts
+    /// for `age_max_ms`, or until the session expires according to `clock`. `request_token` is the causal
+    /// token that the read sent.
     pub(crate) fn fill(&self, ticket: Ticket, shown: Bytes, read: &Read, clock: &NodesClock) {
         let live_ms = read.session.expires_at_ms.saturating_sub(clock.at(ticket.sent));
         let usable = Duration::from_millis(live_ms.min(self.config.age_max_ms.into()));
         let entry =
             Entry { id: ticket.key.id, read: read.clone(), shown, usable_until: ticket.sent + usable };
         let mut kept = self.kept.lock();
+        // A response can arrive after the write or feed event that made it stale. Caching it then would undo
+        // the invalidation.
         let is_told_of = kept.told.has_since(ticket.told, &read.session.feed_key);
         if kept.writes[ticket.key.stripe()] == ticket.writes && !is_told_of {
             kept.entries.put(ticket.key.session, entry);
         }
     }
 
-    /// Drops what is known of a session, and what reads under way will bring.
+    /// Evicts a session, and prevents reads in flight from caching it again.
     pub(crate) fn forget(&self, key: &Key) {
         let mut kept = self.kept.lock();
         let writes = &mut kept.writes[key.stripe()];
@@ -95,29 +100,31 @@ impl ReadCache {
         kept.entries.remove(&key.session);
     }
 
-    /// The change feed tells that a session is no longer as it was.
+    /// Evicts a session that the change feed reports as changed, and prevents reads in flight from caching it
+    /// again.
     fn tell(&self, feed_key: FeedKey) {
         let mut kept = self.kept.lock();
         kept.told.push(feed_key);
         kept.entries.remove_told(&feed_key);
     }
 
-    /// The change feed tells that a principal was logged out everywhere.
+    /// Evicts all sessions of a principal after the change feed reports a global logout.
     fn log_out(&self, principal: &str) {
         let mut kept = self.kept.lock();
+        // The principal of a read in flight is not known yet, so none of those reads may be cached.
         kept.forget_reads_under_way();
         kept.entries.remove_of(principal);
     }
 
-    /// While a write is under way, and once it ended in whatever way, what was
-    /// read before it is not served.
+    /// Invalidates a session now, and again when the returned guard is dropped. Reads from before the end of
+    /// the write are then no longer served, whether or not the write succeeded.
     pub(crate) fn writing(&self, key: Key) -> Writing<'_> {
         self.forget(&key);
         Writing { cache: self, key }
     }
 
-    /// While sessions of which nobody here knows the ids are being ended, and once that
-    /// ended in whatever way, nothing that was read before it is served.
+    /// Clears the cache now, and again when the returned guard is dropped. Used for logouts by principal or
+    /// namespace, where the client does not know which session IDs are affected.
     pub(crate) fn ending(&self) -> Ending<'_> {
         self.forget_all();
         Ending { cache: self }
@@ -136,7 +143,7 @@ impl Kept {
     }
 }
 
-/// Sessions of a principal are being ended, while it lives.
+/// A guard that is held during a logout by principal or namespace. Dropping it clears the cache.
 pub(crate) struct Ending<'c> {
     cache: &'c ReadCache,
 }
@@ -147,7 +154,7 @@ impl Drop for Ending<'_> {
     }
 }
 
-/// A write through this client, while it lives.
+/// A guard that is held while this client writes a session. Dropping it invalidates that session.
 pub(crate) struct Writing<'c> {
     cache: &'c ReadCache,
     key: Key,

@@ -1,13 +1,13 @@
-//! What the change feed told last, for reads that were under way meanwhile.
+//! Remembers recent change feed invalidations, so that a read that overlapped one is not cached.
 
 use std::collections::VecDeque;
 
 use super::FeedKey;
 
-/// So many are remembered; a read that took longer is not kept.
+/// The maximum number of invalidations to remember. A read that overlaps more than this is not cached.
 const TOLD_MAX: usize = 4_096;
 
-/// The newest of what was told, and how much was told in all.
+/// The most recently invalidated session keys, and the total number of invalidations.
 #[derive(Default)]
 pub(super) struct Told {
     newest: VecDeque<FeedKey>,
@@ -27,7 +27,8 @@ impl Told {
         self.count += 1;
     }
 
-    /// Whether a session was told of since `count`, or may have been.
+    /// Returns true if the session was invalidated after the first `count` invalidations, or if the log no
+    /// longer reaches back that far.
     pub(super) fn has_since(&self, count: u64, key: &FeedKey) -> bool {
         let since = usize::try_from(self.count - count).unwrap_or(usize::MAX);
         since > self.newest.len() || self.newest.iter().rev().take(since).any(|told| told == key)

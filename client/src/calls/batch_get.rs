@@ -1,4 +1,4 @@
-//! Read many sessions.
+//! The request builder for reading several sessions.
 
 use std::future::IntoFuture;
 
@@ -33,7 +33,7 @@ impl<'c> BatchGetCall<'c> {
         Self { client, request, timeout_ms: None }
     }
 
-    /// One call to one node, which forwards what it does not hold.
+    /// Sends the whole batch to one node, which forwards the reads for sessions that it does not store.
     async fn send(self) -> Result<Vec<Result<Read, Error>>, Error> {
         let (settings, asked, wanted) = (self.prepare(), self.request.session_ids.len(), self.wanted());
         match self.client.call(Place::Anywhere, Call::BatchGet(self.request), settings).await? {

@@ -1,4 +1,4 @@
-//! Make a session.
+//! The request builder for creating a session.
 
 use std::future::IntoFuture;
 
@@ -76,7 +76,8 @@ impl<'c> CreateCall<'c> {
             match self.client.call(place, Call::Create(request), settings).await {
                 Ok(Reply::Create(response)) => return created(response),
                 Ok(_) => return unexpected("Create"),
-                // A node of the first release names what is allowed.
+                // Nodes of the first release ignore `clamp_timeouts`, but their error states the allowed
+                // range. Clamp here and retry.
                 Err(Error::InvalidArgument(refused)) if self.request.clamp_timeouts => {
                     if !clamp(&mut self.request, &refused) {
                         return Err(Error::InvalidArgument(refused));
@@ -98,7 +99,8 @@ fn created(response: CreateResponse) -> Result<Created, Error> {
     })
 }
 
-/// Takes the nearest time-out that a refusal allows; false if it is about something else.
+/// Clamps the timeout that `rejection` names to the allowed range. Returns false if the request is unchanged,
+/// for example because the error is about another field.
 fn clamp(request: &mut CreateRequest, refused: &Details) -> bool {
     let fact = |name: &str| refused.metadata.get(name).map_or("", String::as_str);
     let timeout_ms = match fact("field") {
@@ -111,6 +113,7 @@ fn clamp(request: &mut CreateRequest, refused: &Details) -> bool {
         return false;
     };
     let nearest_ms = (*timeout_ms).max(min_ms).min(max_ms);
+    // Report whether the value changed, so that the caller never resends an identical request.
     std::mem::replace(timeout_ms, nearest_ms) != nearest_ms
 }
 

@@ -1,4 +1,4 @@
-//! Log a principal out everywhere.
+//! The request builder for a global logout.
 
 use std::future::IntoFuture;
 

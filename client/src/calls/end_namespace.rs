@@ -1,4 +1,4 @@
-//! End all sessions of a namespace.
+//! The request builder for revoking all sessions in a namespace.
 
 use std::future::IntoFuture;
 

@@ -1,4 +1,4 @@
-//! End one session of a principal.
+//! The request builder for revoking one of a principal's sessions by reference.
 
 use std::future::IntoFuture;
 

@@ -1,4 +1,4 @@
-//! Read a session.
+//! The request builder for reading a session.
 
 use std::future::IntoFuture;
 
@@ -38,7 +38,7 @@ impl<'c> GetCall<'c> {
         self
     }
 
-    /// From the cache if there is one that will do, else from a node.
+    /// Serves the read from the cache if possible, and otherwise from a node.
     async fn send(self) -> Result<Read, Error> {
         let Some(cache) = self.client.cache() else { return self.ask().await };
         let key = Key::of(&self.request.namespace, &self.request.session_id);
@@ -58,6 +58,8 @@ impl<'c> GetCall<'c> {
         if bounded {
             return self.ask().await;
         }
+        // A read at a higher consistency level is never served from the cache, but its result is still
+        // cached.
         if let Some(read) = one.then(|| cache.get(&key, &shown)).flatten() {
             return Ok(read);
         }
@@ -86,7 +88,8 @@ impl<'c> GetCall<'c> {
     }
 }
 
-/// An answer without a session is an error, never an empty session.
+/// Converts a `Get` response into a `Read`. A response without a session is a protocol error, never an empty
+/// session.
 pub(super) fn read(response: GetResponse, attributes: &[String]) -> Result<Read, Error> {
     let figures = response.revocations_staleness.into_iter();
     let session = response.session.ok_or_else(|| Error::protocol("the Get response has no session"))?;

@@ -1,4 +1,4 @@
-//! The calls: each is a builder that is sent by `.await`.
+//! Request builders. Each builder sends its request when it is awaited.
 
 mod batch_get;
 mod create;

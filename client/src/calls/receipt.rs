@@ -1,4 +1,4 @@
-//! Ask again which regions have applied a revocation.
+//! Request builders for checking which regions have applied a revocation.
 
 use std::future::IntoFuture;
 

@@ -1,4 +1,4 @@
-//! End a session.
+//! The request builder for revoking a session.
 
 use std::future::IntoFuture;
 

@@ -1,4 +1,4 @@
-//! Give a session another id.
+//! The request builder for rotating a session's ID.
 
 use std::future::IntoFuture;
 

@@ -1,4 +1,4 @@
-//! Replace the policy of a namespace.
+//! The request builder for replacing a namespace's policy.
 
 use std::future::IntoFuture;
 

@@ -1,4 +1,4 @@
-//! Keep a session alive.
+//! The request builder for extending a session's idle timeout.
 
 use std::future::IntoFuture;
 
@@ -47,7 +47,7 @@ impl<'c> TouchCall<'c> {
         })
     }
 
-    /// What the node answers.
+    /// Sends the request and returns the node's protobuf response.
     pub(crate) async fn respond(mut self) -> Result<TouchResponse, Error> {
         let settings = self.prepare();
         let _writing = self.client.writing(&self.request.namespace, &self.request.session_id);

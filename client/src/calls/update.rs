@@ -1,4 +1,4 @@
-//! Change a session.
+//! The request builder for updating a session.
 
 use std::future::IntoFuture;
 
@@ -57,7 +57,7 @@ impl<'c> UpdateCall<'c> {
     /// ```
     pub fn idle_timeout_ms(mut self, timeout_ms: u64) -> Self {
         self.request.idle_timeout_ms = Some(timeout_ms);
-        // For nodes that do not know the field.
+        // Also set `touch`, for older nodes that ignore `idle_timeout_ms`.
         self.touch()
     }
 
@@ -94,7 +94,7 @@ impl<'c> UpdateCall<'c> {
         })
     }
 
-    /// What the node answers.
+    /// Sends the request and returns the node's protobuf response.
     pub(crate) async fn respond(mut self) -> Result<UpdateResponse, Error> {
         let settings = self.prepare();
         let _writing = self.client.writing(&self.request.namespace, &self.request.session_id);

@@ -1,6 +1,6 @@
-//! Waiting for regions to apply a revocation.
+//! Builder methods that make a request wait until regions have applied a revocation.
 
-/// Adds what a revocation may wait for to a call that has `request.wait`.
+/// Adds `wait_regions` and `wait_all_regions` to a request builder that has a `request.wait` field.
 macro_rules! receipt_settings {
     ($call:ident) => {
         impl $call<'_> {

@@ -1,6 +1,6 @@
-//! What all writes have in common.
+//! Macros that generate the methods shared by the request builders.
 
-/// Adds the time-out to a call that has `timeout_ms`.
+/// Adds the `timeout_ms` method to a request builder that has a `timeout_ms` field.
 macro_rules! timeout_setting {
     ($call:ident) => {
         impl $call<'_> {
@@ -14,7 +14,7 @@ macro_rules! timeout_setting {
     };
 }
 
-/// Adds the settings of a write to a call that has `request.options` and `timeout_ms`.
+/// Adds the write option methods to a request builder that has `request.options` and `timeout_ms` fields.
 macro_rules! write_settings {
     ($call:ident) => {
         $crate::calls::write::timeout_setting!($call);
@@ -59,7 +59,7 @@ macro_rules! write_settings {
     };
 }
 
-/// Adds the settings of a read to a call that has `request.options` and `timeout_ms`.
+/// Adds the read option methods to a request builder that has `request.options` and `timeout_ms` fields.
 macro_rules! read_settings {
     ($call:ident) => {
         $crate::calls::write::timeout_setting!($call);
@@ -108,7 +108,8 @@ macro_rules! read_settings {
                 self
             }
 
-            /// The attributes that the answer is to have alone.
+            /// Returns the names of the attributes that the read is limited to. An empty list means the whole
+            /// session.
             fn wanted(&self) -> Vec<String> {
                 self.request.options.as_ref().map(|options| options.attributes.clone()).unwrap_or_default()
             }
@@ -124,7 +125,7 @@ macro_rules! read_settings {
     };
 }
 
-/// Makes `.await` send a call.
+/// Implements `IntoFuture` for a request builder, so that `.await` sends the request.
 macro_rules! send_by_await {
     ($call:ident, $answer:ty) => {
         impl<'c> IntoFuture for $call<'c> {

@@ -1,4 +1,4 @@
-//! Certificates that are replaced while a client runs.
+//! Reloads the client's TLS certificates at runtime.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
@@ -8,7 +8,7 @@ use super::{Client, Inner};
 use crate::config::{ConfigError, TlsConfig};
 use crate::runtime;
 
-/// Time between two looks at the files.
+/// How often the certificate files are checked for changes.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 impl Client {
@@ -41,7 +41,7 @@ impl Client {
 
 async fn follow(client: Weak<Inner>, [ca, cert, key]: [PathBuf; 3], mut seen: TlsConfig) {
     while let Some(inner) = client.upgrade() {
-        // Small local files.
+        // Blocking reads are acceptable here, because these are small local files.
         let read = TlsConfig::from_files(&ca, &cert, &key);
         let changed = read.as_ref().map_or(true, |now| *now != seen);
         if changed
@@ -52,6 +52,7 @@ async fn follow(client: Weak<Inner>, [ca, cert, key]: [PathBuf; 3], mut seen: Tl
         {
             tracing::warn!(%error, "failed to reload TLS certificates; keeping the previous ones");
         }
+        // Release the client before sleeping, so that this task does not keep it alive.
         drop(inner);
         tokio::time::sleep(LOOK_EVERY).await;
     }

@@ -1,4 +1,4 @@
-//! Which nodes a feed, an explanation or an export is asked of.
+//! Selects the nodes that serve change feed, explain and export requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,22 +11,24 @@ use super::Inner;
 use super::node::Node;
 use crate::routing::{Place, Table};
 
-/// The first two bytes of keys of the global partition; no session has them.
+/// The key prefix of the global partition. No session key starts with it.
 const GLOBAL: [u8; 2] = [0xff; 2];
 
 impl Inner {
-    /// All partitions.
+    /// Returns the numbers of all session partitions, without the global partition.
     pub(crate) fn partitions(&self) -> BTreeSet<u32> {
         (0..self.routes().table.partition_count()).collect()
     }
 
-    /// The partition of a session.
+    /// Returns the partition that `target` maps to, or `None` if the target is any node.
     pub(crate) fn partition_of(&self, place: Place) -> Option<u32> {
         self.routes().table.partition_of(place)
     }
 
-    /// The node to ask for a partition's feed: a replica, of the own region if one is
-    /// usable and not `broken`. If all are, they take turns.
+    /// Returns the index of the node to stream a partition's change feed from.
+    ///
+    /// Chooses the first healthy replica that is not in `failed_nodes`, preferring the client's region. If
+    /// there is none, rotates through all replicas.
     pub(crate) fn feed_node(&self, partition: u32, broken: &BTreeMap<String, u32>) -> Option<usize> {
         let routes = self.routes();
         let is_usable = |index: &usize| {
@@ -39,7 +41,7 @@ impl Inner {
         holders.iter().copied().find(is_usable).or_else(|| holders.get(turn).copied())
     }
 
-    /// The feed service of a node, and its name.
+    /// Returns the label and a feed service client for the node with this index.
     pub(crate) fn feed_at(&self, index: usize) -> Option<(String, FeedServiceClient<Channel>)> {
         let routes = self.routes();
         let node = routes.nodes.get(index)?;
@@ -48,20 +50,20 @@ impl Inner {
         Some((label(node), client))
     }
 
-    /// How many partitions of sessions there are; the number stands for the global one.
+    /// Returns the number of session partitions. This is also the partition number of the global partition.
     pub(crate) fn partition_count(&self) -> u32 {
         self.routes().table.partition_count()
     }
 
-    /// The partition of a key that begins with these bytes.
+    /// Returns the partition of a record key that starts with `prefix`.
     pub(crate) fn partition_of_leading(&self, leading: [u8; 2]) -> u32 {
         let place = Place::Leading(u16::from_be_bytes(leading));
         let partition = self.partition_of(place).filter(|_| leading != GLOBAL);
         partition.unwrap_or_else(|| self.partition_count())
     }
 
-    /// The export service of a node that holds a partition, another one with each attempt. Attempts are
-    /// counted from 1.
+    /// Returns an export service client for a replica of `partition`. Successive attempts, counted from 1,
+    /// rotate through the replicas.
     pub(crate) fn export_at(&self, partition: u32, attempt: u32) -> Option<ExportServiceClient<Channel>> {
         let routes = self.routes();
         let holders = holders(&routes.table, partition);
@@ -71,7 +73,7 @@ impl Inner {
         Some(ExportServiceClient::new(channel).max_decoding_message_size(bytes_max))
     }
 
-    /// The explain service of every node, best first.
+    /// Returns an explain service client for each node, in order of preference for `target`.
     pub(crate) fn explain_anywhere(&self, place: Place) -> Vec<ExplainServiceClient<Channel>> {
         let bytes_max = self.config.message_bytes_max;
         let client = |it| ExplainServiceClient::new(it).max_decoding_message_size(bytes_max);
@@ -79,7 +81,7 @@ impl Inner {
     }
 }
 
-/// The nodes that hold a partition; of the global one these are all.
+/// Returns the indexes of the nodes that store a partition. Every node stores the global partition.
 fn holders(table: &Table, partition: u32) -> Vec<usize> {
     if partition >= table.partition_count() {
         return table.order(Place::Anywhere, 0).collect();
@@ -87,7 +89,7 @@ fn holders(table: &Table, partition: u32) -> Vec<usize> {
     table.holders(partition).collect()
 }
 
-/// Tells nodes apart: names need not differ between regions.
+/// Returns `region/name`, which identifies a node. The name alone is unique only within a region.
 fn label(node: &Node) -> String {
     format!("{}/{}", node.identity.region, node.identity.name)
 }

@@ -1,4 +1,4 @@
-//! Learning the layout, and following it.
+//! Fetches the partition layout at startup, and keeps it up to date in the background.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -17,16 +17,17 @@ use crate::routing::{Place, TableNode};
 use crate::runtime::{self, Environment};
 use crate::transport::Dialer;
 
-/// How long until the layout is asked for again after the watch broke, at most.
+/// The maximum backoff before reconnecting a failed layout watch, in milliseconds.
 const REFRESH_PAUSE_MS_MAX: u32 = 5_000;
 
-/// What the first node that answered said.
+/// The layout from the first endpoint that responded, and the region that the client will prefer.
 pub(super) struct Seen {
     pub(super) layout: Layout,
     pub(super) region: String,
 }
 
-/// Asks the endpoints in turn, again and again until time is up.
+/// Tries the endpoints in order until one returns a layout. Repeats with backoff until `request_timeout_ms`
+/// has passed.
 pub(super) async fn first_layout(
     config: &ClientConfig,
     environment: &Environment,
@@ -70,7 +71,7 @@ async fn ask_seed(channel: Channel, region: Option<&str>, message_bytes_max: usi
     Ok(Seen { layout, region })
 }
 
-/// Follows the layout until the last client is dropped.
+/// Keeps the client's layout up to date until the last clone of the client is dropped.
 pub(super) async fn layout(client: Weak<Inner>, ended: oneshot::Receiver<()>) {
     tokio::select! {
         _ = ended => {}
@@ -85,21 +86,21 @@ async fn watch_for_ever(client: &Weak<Inner>) {
     }
 }
 
-/// From whom the layout could not be followed, or no longer.
+/// The layout watch's failover state, which decides which node or endpoint to watch next.
 #[derive(Default)]
 struct Followed {
-    /// Nodes, by their index, that are asked again only after all others: the own
-    /// region's would otherwise be asked for ever, also when they are gone for good.
+    /// The indexes of nodes that are skipped until all others have been tried. Otherwise the client would
+    /// keep retrying the nodes in its own region, even if they are permanently gone.
     left: Vec<usize>,
-    /// Attempts in vain since a layout came.
+    /// The number of failed attempts since the last layout was received.
     failures: u32,
-    /// No node that the layout names has answered since it came.
+    /// True if every node in the current layout has been tried, and none has sent a layout.
     is_lost: bool,
 }
 
 impl Followed {
-    /// Follows one node's view until the stream breaks; then says how long to wait
-    /// before asking another. None: the client is gone.
+    /// Watches one node's layout until the stream fails, and returns the delay before the next attempt.
+    /// Returns `None` if the client was dropped.
     async fn watch_once(&mut self, client: &Weak<Inner>) -> Option<Duration> {
         let (mut cluster, asked, limit) = {
             let inner = client.upgrade()?;
@@ -107,6 +108,7 @@ impl Followed {
             let limit = Duration::from_millis(inner.config.request_timeout_ms.into());
             (inner.cluster_over(channel), asked, limit)
         };
+        // Count the attempt as failed in advance. Receiving a layout resets the count.
         self.failures = self.failures.saturating_add(1);
         let watch = tokio::time::timeout(limit, cluster.watch_layout(WatchLayoutRequest {})).await;
         if let Ok(Ok(response)) = watch {
@@ -114,7 +116,7 @@ impl Followed {
             while let Ok(Some(layout)) = layouts.message().await {
                 let inner = client.upgrade()?;
                 adopt(&inner, &layout, self.is_lost);
-                // A new layout has other indexes.
+                // Node indexes can change with each layout, so look the watched node up again.
                 let index = asked.as_ref().and_then(|node| inner.routes().table.index_of(node));
                 *self = Self { left: index.into_iter().collect(), ..Self::default() };
             }
@@ -126,8 +128,11 @@ impl Followed {
         Some(inner.pauses(REFRESH_PAUSE_MS_MAX).after(self.failures.max(1)))
     }
 
-    /// Whom to ask next: a node of the layout; if that was in vain, an endpoint, and so on in
-    /// turn. All nodes may have other addresses by now, and the endpoints are names that find them.
+    /// Chooses the next server to watch, alternating between layout nodes and configured endpoints after each
+    /// failure.
+    ///
+    /// The endpoints are needed because all nodes may have moved to new addresses, which the endpoints' host
+    /// names still resolve to.
     fn choose(&mut self, inner: &Inner) -> Option<(Channel, Option<TableNode>)> {
         let endpoints = &inner.config.endpoints;
         let turn = usize::try_from(self.failures).ok()?;
@@ -143,8 +148,8 @@ impl Followed {
     }
 }
 
-/// A layout that is no newer, or that names nobody, changes nothing; unless nobody is where the
-/// one that is known says, which then cannot be better.
+/// Installs `layout` if it is newer than the current one. If all known nodes are unreachable, installs it
+/// even if it is not newer, because the current layout is useless. Always ignores a layout without nodes.
 fn adopt(inner: &Inner, layout: &Layout, is_lost: bool) {
     let before: Arc<Routes> = inner.routes();
     let is_newer = (layout.version, layout.epoch) > (before.table.version, before.table.epoch);

@@ -1,4 +1,4 @@
-//! The client: what every call goes through.
+//! The `Client` handle, its session methods, and the state that all requests share.
 
 mod attempt;
 mod certificates;
@@ -47,6 +47,7 @@ pub struct Client {
     pub(crate) inner: Arc<Inner>,
 }
 
+/// The state shared by all clones of a `Client`.
 pub(crate) struct Inner {
     pub(crate) config: ClientConfig,
     cache: Option<ReadCache>,
@@ -55,24 +56,27 @@ pub(crate) struct Inner {
     dialer: Dialer,
     pub(crate) region: String,
     routes: RwLock<Arc<Routes>>,
+    /// Spreads requests over equally preferred nodes. It starts at a random value, so that clients start at
+    /// different nodes.
     spread: AtomicUsize,
     started: Instant,
-    /// Dropped with the last client, which ends the task that follows the layout.
+    /// Stops the layout watch task when the last clone of the client is dropped.
     _alive: oneshot::Sender<()>,
 }
 
-/// How one call is to be made.
+/// The deadline of one request, and the properties that decide how its attempts are timed and hedged.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     pub(crate) deadline: Instant,
-    /// Whether the answer may rightly take long, because other replicas take part.
+    /// True if the node may have to wait for other replicas. `attempt_timeout_ms` then does not apply.
     pub(crate) waits: bool,
-    /// Whether none of them is of another region.
+    /// True if the request does not require replicas in other regions. Only such requests are hedged.
     pub(crate) is_local: bool,
 }
 
 impl Settings {
-    /// The same for a call that may have to wait until regions have applied it.
+    /// Adjusts the settings for a request that waits for regions to apply a revocation, if
+    /// `waits_for_regions` is true.
     pub(crate) fn awaiting_regions(self, is_asked: bool) -> Self {
         Self { waits: self.waits || is_asked, is_local: self.is_local && !is_asked, ..self }
     }
@@ -110,6 +114,7 @@ impl Client {
             started: runtime::now(),
             _alive: alive,
         });
+        // The task holds only a weak reference, so that it does not keep the client alive.
         runtime::spawn(follow::layout(Arc::downgrade(&inner), ended));
         Ok(Self { inner })
     }
@@ -228,7 +233,8 @@ impl Client {
         Settings { is_local: is_local(level), ..self.settings(timeout_ms, waits) }
     }
 
-    /// Names the write, so that a retry at the same node has no second effect.
+    /// Returns the settings for a write. Adds a random idempotency key if there is none, so that a retry at
+    /// the same node is not applied twice.
     pub(crate) fn prepare_write(&self, timeout_ms: Option<u32>, options: &mut WriteOptions) -> Settings {
         if options.idempotency_key.is_empty() {
             options.idempotency_key = Bytes::copy_from_slice(&self.inner.environment.random_key());
@@ -242,7 +248,7 @@ impl Client {
         self.inner.cache.as_ref()
     }
 
-    /// The token service of every node, best first.
+    /// Returns a token service client for each node, in order of preference.
     #[cfg(feature = "tokens")]
     pub(crate) fn tokens_anywhere(&self) -> Vec<TokenServiceClient<Channel>> {
         self.inner.channels(Place::Anywhere).into_iter().map(TokenServiceClient::new).collect()
@@ -253,18 +259,19 @@ impl Client {
         &self.inner.config.cluster_id
     }
 
-    /// For a call that may be made twice.
+    /// Generates a random idempotency key, so that a node can recognize a retried request.
     #[cfg(feature = "tokens")]
     pub(crate) fn new_idempotency_key(&self) -> Bytes {
         Bytes::copy_from_slice(&self.inner.environment.random_key())
     }
 
-    /// What a session's times are compared with.
+    /// Returns the estimate of the cluster's clock, which session timestamps must be compared with.
     pub(crate) fn nodes_clock(&self) -> &NodesClock {
         &self.inner.nodes_clock
     }
 
-    /// To be held while a session is written.
+    /// Invalidates a session in the read cache, if the cache is enabled. Hold the returned guard until the
+    /// write completes.
     pub(crate) fn writing(&self, namespace: &str, id: &str) -> Option<Writing<'_>> {
         self.cache().map(|cache| cache.writing(Key::of(namespace, id)))
     }
@@ -289,7 +296,7 @@ impl Inner {
         self.routes.read().clone()
     }
 
-    /// The cluster service of the node at `address`, whether or not the layout names it.
+    /// Returns a cluster service client for the node at `address`, even if that node is not in the layout.
     pub(crate) fn cluster_at(&self, address: &str) -> ClusterServiceClient<Channel> {
         let routes = self.routes();
         let known = routes.nodes.iter().find(|node| node.identity.address == address);
@@ -304,19 +311,19 @@ impl Inner {
         ClusterServiceClient::new(channel).max_decoding_message_size(self.config.message_bytes_max)
     }
 
-    /// The cluster service of every node, best first.
+    /// Returns a cluster service client for each node, in order of preference.
     pub(crate) fn cluster_anywhere(&self) -> Vec<ClusterServiceClient<Channel>> {
         self.channels(Place::Anywhere).into_iter().map(|it| self.cluster_over(it)).collect()
     }
 
-    /// The directory service of every node, best first.
+    /// Returns a directory service client for each node, in order of preference.
     pub(crate) fn directory_anywhere(&self) -> Vec<DirectoryServiceClient<Channel>> {
         let bytes_max = self.config.message_bytes_max;
         let client = |it| DirectoryServiceClient::new(it).max_decoding_message_size(bytes_max);
         self.channels(Place::Anywhere).into_iter().map(client).collect()
     }
 
-    /// For unary calls about a place: a channel to every node, best first.
+    /// Returns a channel to each node for unary requests, in order of preference for `target`.
     fn channels(&self, place: Place) -> Vec<Channel> {
         let routes = self.routes();
         let order = routes.table.order(place, self.next_spread());
@@ -331,7 +338,7 @@ impl Inner {
         self.spread.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Pauses between attempts, of at most so many milliseconds.
+    /// Returns the configured retry backoff, capped at `max_ms` milliseconds.
     pub(crate) fn pauses(&self, max_ms: u32) -> Pauses<'_> {
         Pauses::new(&self.config, max_ms, &self.environment)
     }

@@ -1,4 +1,4 @@
-//! The line to one node: a few streams, opened when they are first used.
+//! The client's connections to one node.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,17 +16,18 @@ use crate::routing::{Health, TableNode};
 use crate::runtime;
 use crate::transport::Dialer;
 
-/// See the module.
+/// A pool of pipeline streams to one node, with the node's health. Each stream is opened on first use.
 pub(super) struct Node {
     pub(super) identity: TableNode,
     pub(super) health: Health,
     limits: Limits,
     message_bytes_max: usize,
-    /// Each stream has its own connection, so that a node with many cores uses them.
+    /// Each stream has its own connection, so that the node can spread the load over its cores.
     lines: Vec<Line>,
     next: AtomicUsize,
 }
 
+/// One connection to a node, and the pipeline stream that currently runs over it.
 struct Line {
     channel: Channel,
     pipeline: Mutex<Option<Arc<Pipeline>>>,
@@ -51,7 +52,8 @@ impl Node {
         Self { identity, health, limits, message_bytes_max, lines, next }
     }
 
-    /// An open stream; the streams take turns.
+    /// Returns the next pipeline in round-robin order. Opens a new stream if that pipeline is missing or
+    /// closed.
     pub(super) fn pipeline(&self) -> Option<Arc<Pipeline>> {
         let turn = self.next.fetch_add(1, Ordering::Relaxed).checked_rem(self.lines.len())?;
         let line = self.lines.get(turn)?;
@@ -65,19 +67,20 @@ impl Node {
         Some(pipeline)
     }
 
-    /// Answers that have come so far over all open streams.
+    /// Returns the total number of responses received on the node's current streams.
     pub(super) fn answers(&self) -> u64 {
         let pipelines = self.lines.iter().filter_map(|line| line.pipeline.lock().clone());
         pipelines.map(|pipeline| pipeline.answers()).sum()
     }
 
-    /// For calls that go over no pipeline.
+    /// Returns a channel for unary requests, which do not use a pipeline.
     pub(super) fn channel(&self) -> Option<Channel> {
         Some(self.lines.first()?.channel.clone())
     }
 }
 
-/// Calls hold their node, so nothing is under way when the last holder goes.
+/// Closes the node's streams. No request is in flight at this point, because each request holds a reference
+/// to its node.
 impl Drop for Node {
     fn drop(&mut self) {
         for pipeline in self.lines.iter().filter_map(|line| line.pipeline.lock().take()) {
@@ -86,7 +89,7 @@ impl Drop for Node {
     }
 }
 
-/// Opens the stream and hands out answers until it breaks or is closed.
+/// Runs a pipeline's stream until it ends, and then fails the requests that remain.
 async fn carry(channel: Channel, pipeline: Arc<Pipeline>, message_bytes_max: usize) {
     let received = tokio::select! {
         received = receive(channel, &pipeline, message_bytes_max) => received,
@@ -98,7 +101,7 @@ async fn carry(channel: Channel, pipeline: Arc<Pipeline>, message_bytes_max: usi
     }
 }
 
-/// Hands out answers until the node ends the stream.
+/// Opens the stream and dispatches responses to their callers until the node ends the stream.
 async fn receive(channel: Channel, pipeline: &Arc<Pipeline>, message_bytes_max: usize) -> Result<(), Status> {
     let mut client = SessionServiceClient::new(channel).max_decoding_message_size(message_bytes_max);
     let (outgoing, opened) = Outgoing::new(Arc::clone(pipeline));
@@ -106,12 +109,14 @@ async fn receive(channel: Channel, pipeline: &Arc<Pipeline>, message_bytes_max: 
     let incarnation = response.metadata().get(metadata::INCARNATION);
     pipeline.opened(incarnation.and_then(|value| value.to_str().ok()?.parse().ok()));
     let mut answers = response.into_inner();
-    // An error means that the stream has broken already, which the next message tells.
+    // Allow requests to be sent only now, after `set_incarnation` has removed those meant for an earlier
+    // incarnation. If this fails, the stream is already broken, and the next read reports that.
     let _ = opened.send(());
     while let Some(response) = answers.message().await? {
         pipeline.complete(response.replies);
     }
-    // A connection that breaks can look like an end, but has no trailers.
+    // A broken connection can look like the end of the stream, but it has no trailers. The difference
+    // matters, because only a clean end proves that unanswered requests were not executed.
     let trailers = answers.trailers().await?;
     trailers.map(drop).ok_or_else(|| Status::unavailable("the stream ended without a status"))
 }

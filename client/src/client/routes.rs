@@ -1,4 +1,4 @@
-//! The table of nodes with a line to each.
+//! The routing table, combined with a connection pool for each node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use crate::config::ClientConfig;
 use crate::routing::{Place, Table};
 use crate::transport::Dialer;
 
-/// Node `i` of the table is `nodes[i]`.
+/// A routing table and its nodes' connection pools. `nodes[i]` belongs to node `i` of the table.
 #[derive(Default)]
 pub(super) struct Routes {
     pub(super) table: Table,
@@ -18,8 +18,8 @@ pub(super) struct Routes {
 }
 
 impl Routes {
-    /// Keeps the lines to nodes that are there already; others are made, and
-    /// connect when they are first used.
+    /// Builds the routes for a layout. Reuses the connection pools in `previous` for unchanged nodes. New
+    /// pools connect on first use.
     pub(super) fn new(
         layout: &Layout,
         region: &str,
@@ -37,6 +37,7 @@ impl Routes {
         Self { table, nodes }
     }
 
+    /// Returns the index and connection pool of the node to try next. `Table::choose` explains the order.
     pub(super) fn choose(
         &self,
         place: Place,

@@ -1,4 +1,4 @@
-//! From gRPC codes and reasons to [`Error`]. docs/reference/grpc.md has the table.
+//! Maps gRPC status codes and error reasons to [`Error`], following the table in docs/reference/grpc.md.
 
 use sojourn_proto::session::v1;
 use tonic::{Code, Status};
@@ -6,7 +6,7 @@ use tonic::{Code, Status};
 use super::details;
 use super::{Details, Error, Partial};
 
-/// An error inside a stream or a batch.
+/// Converts the error of a single request in a pipeline stream or batch.
 pub(crate) fn from_wire(error: v1::Error) -> Error {
     let details = Details {
         message: error.message,
@@ -17,13 +17,13 @@ pub(crate) fn from_wire(error: v1::Error) -> Error {
     classify(Code::from_i32(error.code), details)
 }
 
-/// The node's own words.
+/// Converts a gRPC status that a node returned.
 fn from_status(status: &Status) -> Error {
     classify(status.code(), details::from_status(status))
 }
 
-/// An error of a connection or of a stream as a whole: unless the node refuses
-/// this client, another attempt may succeed.
+/// Converts the failure of a connection or a whole stream. The result is retryable, unless the node denied
+/// this client access.
 pub(crate) fn from_broken(status: &Status) -> Error {
     match (from_status(status), deepest(status)) {
         (error @ Error::PermissionDenied(_), _) => error,
@@ -33,12 +33,12 @@ pub(crate) fn from_broken(status: &Status) -> Error {
     }
 }
 
-/// An error of a unary call: the node's own words, or why it was not reached.
+/// Converts the failure of a unary request, which is either a node's response or a transport error.
 pub(crate) fn from_unary(status: &Status) -> Error {
     if std::error::Error::source(status).is_some() { from_broken(status) } else { from_status(status) }
 }
 
-/// The first cause, which says more than "transport error".
+/// Returns the message of the innermost source error, which is more specific than "transport error".
 fn deepest(status: &Status) -> Option<String> {
     let mut cause = std::error::Error::source(status)?;
     while let Some(next) = cause.source() {
@@ -47,7 +47,7 @@ fn deepest(status: &Status) -> Option<String> {
     Some(cause.to_string())
 }
 
-/// Reasons come first; one that is not known falls back on the code.
+/// Chooses the `Error` variant by reason, and falls back to the status code for any other reason.
 fn classify(code: Code, details: Details) -> Error {
     let details = Box::new(details);
     match details.reason.as_str() {

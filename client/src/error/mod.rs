@@ -1,4 +1,4 @@
-//! Why a call failed.
+//! The client's error types.
 
 mod details;
 mod map;

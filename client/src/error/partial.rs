@@ -1,4 +1,4 @@
-//! A write that is made, but not as widely as was asked for.
+//! Partial success: a write that was applied, but that too few replicas confirmed in time.
 
 use std::fmt;
 
@@ -23,7 +23,7 @@ pub struct Partial {
 
 impl Partial {
     pub(super) fn new(mut details: Details) -> Self {
-        // Out of what is shown: an id is a secret.
+        // The session ID is a secret, so remove it from the metadata, which appears in `Debug` output.
         let new_id = details.metadata.remove("session_id").map(SessionId::from);
         let said = |key: &str| details.metadata.get(key).map_or("", String::as_str);
         let names =

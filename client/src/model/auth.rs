@@ -1,4 +1,4 @@
-//! Who a session belongs to.
+//! A session's login: its principal, assurance level and related authentication state.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! A change of a session's content.
+//! A builder for atomic changes to a session's content.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -14,9 +14,10 @@ use super::{Auth, Value};
 /// Additions to the same counter are summed.
 #[derive(Clone, Default, PartialEq)]
 pub struct Changes {
+    /// New attribute values by name. `None` removes the attribute.
     pub(super) attributes: BTreeMap<String, Option<Value>>,
     pub(super) counters: BTreeMap<String, i64>,
-    /// Set name to member to whether it is added (else removed).
+    /// Membership changes by set name and member. True adds the member, and false removes it.
     pub(super) sets: BTreeMap<String, BTreeMap<Bytes, bool>>,
     pub(super) auth: Option<Auth>,
     pub(super) device: String,

@@ -1,4 +1,4 @@
-//! The secret that names a session.
+//! The secret session ID.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,18 +1,18 @@
-//! JSON documents of applications, as far as `serde_json` can hold them.
+//! Parses JSON attributes with `serde_json`, which accepts fewer documents than nodes do.
 //!
-//! Nodes take every document of the grammar of RFC 8259. The RFC lets a parser limit the range
-//! and precision of numbers (section 6) and the depth of nesting (section 9), and promises nothing
-//! of strings with half a surrogate pair (section 8.2). So `serde_json` reads fewer documents, and
-//! of some only a part: the last of equal keys, the first digits of a long number.
+//! Nodes accept every document that matches the grammar of RFC 8259. The RFC lets a parser limit the range
+//! and precision of numbers (section 6) and the nesting depth (section 9). It also leaves unpaired surrogates
+//! unspecified (section 8.2). `serde_json` therefore rejects some documents and parses others with loss: it
+//! keeps only the last duplicate key, and the leading digits of a long number.
 
 use serde_json::Value as Json;
 
 use super::Value;
 
-/// What `serde_json` makes of an attribute; none of raw bytes.
+/// Converts an attribute to a `serde_json` value. Returns `None` for raw bytes.
 ///
-/// A document that it cannot read is a string that holds the document's text: so it harms no
-/// other attribute, and can be seen, replaced and removed.
+/// A document that `serde_json` cannot parse becomes a string with the document's text. The application can
+/// then still read, replace or remove it, and other attributes are unaffected.
 pub(crate) fn read(value: &Value) -> Option<Json> {
     match value {
         Value::Json(text) => Some(serde_json::from_str(text).unwrap_or_else(|_| Json::String(text.clone()))),

@@ -1,4 +1,4 @@
-//! How many replicas, and how durable.
+//! Consistency levels and durability settings.
 
 use sojourn_proto::session::v1;
 

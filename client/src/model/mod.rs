@@ -1,4 +1,4 @@
-//! The words of the interface: ids, values, sessions, changes, tokens.
+//! The data types of the client API: session IDs, values, sessions, changes and causal tokens.
 
 mod auth;
 mod changes;

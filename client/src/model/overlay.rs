@@ -1,4 +1,4 @@
-//! Changes that are not sent yet, laid over what was read.
+//! Overlays unsent changes on a session that was read, so that a web request sees its own writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,8 @@ use serde_json::value::RawValue;
 use super::{Changes, Session, Value};
 
 impl Changes {
-    /// What makes a new session hold what this one holds, its identity left out.
+    /// Returns the changes that copy a session's attributes, counters and sets into a new session. The login
+    /// is not copied.
     pub(crate) fn content_of(session: &Session) -> Self {
         let attributes = session.attributes.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
         let added = |members: &BTreeSet<Bytes>| members.iter().map(|member| (member.clone(), true)).collect();
@@ -21,22 +22,24 @@ impl Changes {
         }
     }
 
-    /// What would become of an attribute; None: nothing.
+    /// Returns the pending change to an attribute: `None` if it is unchanged, and `Some(None)` if it is
+    /// removed.
     pub(crate) fn attribute(&self, name: &str) -> Option<Option<&Value>> {
         self.attributes.get(name).map(Option::as_ref)
     }
 
-    /// What would be added to a counter.
+    /// Returns the pending amount to add to a counter.
     pub(crate) fn added_to(&self, counter: &str) -> i64 {
         self.counters.get(counter).copied().unwrap_or_default()
     }
 
-    /// The members of a set that would change, and whether they would then be in it.
+    /// Returns the pending changes to a set. Each member is paired with true if it is added, or false if it
+    /// is removed.
     pub(crate) fn members_of(&self, set: &str) -> impl Iterator<Item = (&Bytes, bool)> {
         self.sets.get(set).into_iter().flatten().map(|(member, added)| (member, *added))
     }
 
-    /// Brings a session to where it will be once these changes are made.
+    /// Applies these changes to a local copy of a session.
     pub(crate) fn apply_to(&self, session: &mut Session) {
         for (name, value) in &self.attributes {
             match value {
@@ -63,7 +66,7 @@ impl Changes {
         }
     }
 
-    /// Leaves out what a session holds, or lacks, already.
+    /// Removes the changes that would have no effect on `session`.
     pub(crate) fn beyond(mut self, session: &Session) -> Self {
         self.attributes.retain(|name, value| match (session.attributes.get(name), value) {
             (Some(held), Some(value)) => !same(held, value),
@@ -79,7 +82,7 @@ impl Changes {
     }
 }
 
-/// JSON is the same whatever the order of its keys.
+/// Compares two values. JSON documents are compared regardless of key order and whitespace.
 fn same(left: &Value, right: &Value) -> bool {
     let (Value::Json(left_text), Value::Json(right_text)) = (left, right) else { return left == right };
     let parsed = |text: &str| serde_json::from_str::<serde_json::Value>(text).ok();
@@ -88,8 +91,10 @@ fn same(left: &Value, right: &Value) -> bool {
             && has_same_digits(left_text, right_text)
 }
 
-/// Whether the numbers of two documents are the same, of which `serde_json` reads the same: it does
-/// not tell long ones apart. That it reads them bounds how deep this goes.
+/// Returns true if the numbers in two JSON documents match digit for digit. `serde_json` rounds long numbers,
+/// so it cannot detect every difference.
+///
+/// The documents must already compare equal in `serde_json`, whose nesting limit then bounds this recursion.
 fn has_same_digits(left: &str, right: &str) -> bool {
     fn members(text: &str) -> BTreeMap<String, &RawValue> {
         serde_json::from_str(text).unwrap_or_default()

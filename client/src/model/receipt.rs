@@ -1,4 +1,4 @@
-//! Where a revocation is known to be applied.
+//! Receipts, which report the regions that have applied a revocation.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,4 @@
-//! A session as it is read, and what calls answer.
+//! A session's state, and the results of session requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -40,8 +40,8 @@ pub struct Session {
 }
 
 impl Session {
-    /// Leaves these attributes alone; without any name the whole content. Nodes of the release before this option
-    /// answer with all.
+    /// Removes all content except the named attributes. Does nothing if `attributes` is empty. The client
+    /// filters locally because older nodes ignore the attribute selection and return the whole session.
     pub(crate) fn keep_only(&mut self, attributes: &[String]) {
         if !attributes.is_empty() {
             self.attributes.retain(|name, _| attributes.contains(name));
@@ -75,7 +75,7 @@ impl Session {
     }
 
     pub(crate) fn from_wire(session: v1::Session) -> Self {
-        // Nodes of the first release show a changed idle time-out as an attribute without a name.
+        // Nodes of the first release report a changed idle timeout as an attribute with an empty name.
         let named = session.attributes.into_iter().filter(|(name, _)| !name.is_empty());
         let attributes = named.map(|(name, value)| (name, Value::from_wire(value)));
         let sets = session.sets.into_iter().map(|(name, set)| (name, set.members.into_iter().collect()));

@@ -1,4 +1,4 @@
-//! Tests of the words.
+//! Tests for the client API's data types.
 
 use sojourn_proto::session::v1;
 

@@ -1,4 +1,4 @@
-//! What a caller has seen or written, to be shown to a later call.
+//! Causal tokens, which let a later request see everything that an earlier request read or wrote.
 
 use std::fmt;
 use std::str::FromStr;

@@ -55,7 +55,7 @@ impl Value {
         v1::Value { kind: Some(kind) }
     }
 
-    /// A kind that this version does not know reads as empty data.
+    /// Converts a protobuf value. A kind that this version does not know becomes empty raw bytes.
     pub(crate) fn from_wire(value: v1::Value) -> Self {
         use v1::value::Kind;
         match value.kind {

@@ -1,4 +1,4 @@
-//! How often and for how long nodes are asked.
+//! Retry limits: the number of attempts, the deadline and the backoff.
 
 use std::time::Duration;
 
@@ -8,19 +8,21 @@ use crate::backoff;
 use crate::config::ClientConfig;
 use crate::runtime::{self, Environment};
 
-/// When a call ends although another node might do it.
+/// The limits after which a request fails, even though another attempt might succeed.
 #[derive(Clone, Copy)]
 pub(crate) struct Limits<'c> {
-    /// Attempts in all, the first one included.
+    /// The maximum number of attempts, including the first.
     pub(crate) attempts_max: u32,
-    /// When the call must be over. None where each attempt has a time of its own.
+    /// The deadline for the whole request, or `None` if only the individual attempts have timeouts.
     pub(crate) deadline: Option<Instant>,
-    /// None where no node is asked twice: the next one need not be spared for what another one did.
+    /// The backoff between attempts, or `None` if each node is tried only once. One node's failure is no
+    /// reason to delay a request to another.
     pub(crate) pauses: Option<Pauses<'c>>,
 }
 
 impl Limits<'_> {
-    /// Waits until the next attempt is due. False at once if none may be made.
+    /// Waits for the backoff after a failed attempt, and returns true. Returns false immediately if no
+    /// further attempt is allowed.
     pub(super) async fn wait_after(&self, attempt: u32) -> bool {
         let pause = self.pauses.map_or(Duration::ZERO, |pauses| pauses.after(attempt));
         let is_too_late = |deadline| runtime::now() + pause >= deadline;
@@ -34,7 +36,7 @@ impl Limits<'_> {
     }
 }
 
-/// Pauses that grow with the attempts.
+/// Exponential backoff with jitter between attempts.
 #[derive(Clone, Copy)]
 pub(crate) struct Pauses<'c> {
     base_ms: u32,
@@ -43,13 +45,13 @@ pub(crate) struct Pauses<'c> {
 }
 
 impl<'c> Pauses<'c> {
-    /// From the configured first pause up to `max_ms`.
+    /// Creates a backoff that starts at the configured `backoff_base_ms` and grows up to `max_ms`.
     pub(crate) fn new(config: &ClientConfig, max_ms: u32, environment: &'c Environment) -> Self {
         let base_ms = config.backoff_base_ms;
         Self { base_ms, max_ms: max_ms.max(base_ms), environment }
     }
 
-    /// The pause after the attempt of this number, counted from 1.
+    /// Returns the delay after the given failed attempt, counted from 1.
     pub(crate) fn after(&self, attempt: u32) -> Duration {
         backoff::pause(attempt, self.base_ms, self.max_ms, self.environment.random_unit())
     }

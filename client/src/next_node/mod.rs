@@ -1,12 +1,12 @@
-//! What follows when a node has not done a call: the next node is asked, or the caller is told an error.
+//! Decides whether to retry a failed request at another node, and which error to return.
 //!
-//! One rule holds for every call of the client. The next node is asked as long as
+//! The same rule applies to every request. The client makes another attempt as long as:
 //!
-//! 1. the failure is the node's and not the request's (see [`Problem`]),
-//! 2. an attempt is left, and
-//! 3. the deadline will not be reached before that attempt (see [`Limits`] for both).
+//! 1. the node caused the failure, and not the request (see [`Problem`]);
+//! 2. the maximum number of attempts has not been reached; and
+//! 3. the next attempt would start before the deadline (see [`Limits`] for both limits).
 //!
-//! Otherwise the call ends with the error that says most of all attempts.
+//! Otherwise the request fails with the most informative error from all of its attempts.
 
 mod limits;
 mod problem;
@@ -20,12 +20,13 @@ pub(crate) use problem::{Problem, is_refusal};
 
 use crate::error::Error;
 
-/// A call that can be made at one node after the other. A closure is one, too.
+/// A request that can be attempted at one node after another. A closure that takes the attempt number also
+/// implements this trait.
 pub(crate) trait Attempts {
-    /// What comes of the call.
+    /// The result of a successful attempt.
     type Answer;
 
-    /// Chooses a node and makes the call there. Attempts are counted from 1.
+    /// Chooses a node and sends the request to it. Attempts are numbered from 1.
     fn attempt(&mut self, number: u32) -> impl Future<Output = Result<Self::Answer, Problem>> + Send;
 }
 
@@ -41,12 +42,12 @@ where
     }
 }
 
-/// Makes attempts until one succeeds or the rule ends them.
+/// Makes attempts until one succeeds, an error is final, or a limit is reached.
 ///
 /// # Errors
-/// After a [`Problem::Final`] its error. Otherwise the error of the attempt that says most: that a write may
-/// have been made comes first, then the reason that a node gave, then a connection that failed, then
-/// silence. Of attempts that say equally much it is the last one.
+/// Returns a [`Problem::Final`] error immediately. Otherwise returns the most informative error, in this
+/// order: a write with an unknown outcome, a reason from a node, a connection failure, a timeout. On a tie,
+/// the latest error wins.
 pub(crate) async fn ask_in_turn<A: Attempts>(
     limits: Limits<'_>,
     attempts: &mut A,
@@ -70,10 +71,10 @@ pub(crate) async fn ask_in_turn<A: Attempts>(
     }
 }
 
-/// The same for nodes each of which is asked once, without pauses.
+/// Tries each of `nodes` once, in order and without backoff, until one succeeds or an error is final.
 ///
 /// # Errors
-/// As [`ask_in_turn`], or there is no node.
+/// Fails like [`ask_in_turn`]. Also fails if `nodes` is empty.
 pub(crate) async fn ask_each<Node, Asked, Answer>(
     nodes: Vec<Node>,
     deadline: Option<Instant>,

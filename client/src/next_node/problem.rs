@@ -1,46 +1,47 @@
-//! What the failure of one attempt means for the next one.
+//! Classifies a failed attempt to decide whether the request may be retried.
 
 use crate::error::Error;
 
-/// Why an attempt failed, and what may follow.
+/// The error from one attempt, classified by whether a retry is useful and safe.
 #[derive(Debug)]
 pub(crate) enum Problem {
-    /// The request is at fault, or the answer stands: no other attempt helps.
+    /// The request is invalid or the node's response is definitive, so a retry would not help.
     Final(Error),
-    /// The node is at fault, and nothing has happened.
+    /// The node failed, and the request either had no effect or is safe to repeat.
     NotDone(Error),
-    /// The node is at fault, and a write may have been made: in this start of the node, if it is known.
+    /// The node failed, and a write may have been applied. The number is the incarnation of the node that
+    /// received the write, if known.
     Unknown(Error, Option<u32>),
 }
 
-/// What an error tells the caller, from the least to the most.
+/// How informative an error is for the caller, from least to most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Says {
-    /// There was no answer in time.
+    /// No response arrived in time.
     Silence,
-    /// The connection failed.
+    /// The attempt failed without a reason from the node, usually because the connection broke.
     Broken,
-    /// Why the node did not do it.
+    /// The node reported why it did not execute the request.
     Reason,
-    /// A write may have been made, which no later failure takes back.
+    /// A write may have been applied. A later failure must not hide this from the caller.
     Doubt,
-    /// The call has its answer.
+    /// The node gave a definitive response.
     Answer,
 }
 
 impl Problem {
-    /// For calls that may be repeated whatever came of them, as reads.
+    /// Classifies an error from a request that is always safe to repeat, such as a read.
     pub(crate) fn of(error: Error) -> Self {
         if is_of_the_node(&error) { Self::NotDone(error) } else { Self::Final(error) }
     }
 
-    /// For writes whose caller must hear that they may have been made. `incarnation` is the start of the node
-    /// that was asked.
+    /// Classifies an error from a write, and preserves the fact that the write may have been applied.
+    /// `incarnation` belongs to the node that received the write.
     pub(crate) fn of_write(error: Error, incarnation: Option<u32>) -> Self {
         if leaves_doubt(&error) { Self::in_doubt(error, incarnation) } else { Self::of(error) }
     }
 
-    /// For writes that were sent and not answered.
+    /// Classifies an error from a write that was sent but got no response.
     pub(crate) fn in_doubt(error: Error, incarnation: Option<u32>) -> Self {
         match Self::of(error) {
             Self::NotDone(error) => Self::Unknown(error, incarnation),
@@ -48,13 +49,13 @@ impl Problem {
         }
     }
 
-    /// For endpoints, which have a rule of their own: only a refusal ends the search. An endpoint is a name,
-    /// and what answers there with any other error may be no node at all.
+    /// Classifies an error from a configured endpoint. Only a rejection of the request or the client is
+    /// final. After any other error, the endpoint's host name may point to a server that is not a node.
     pub(crate) fn of_endpoint(error: Error) -> Self {
         if is_refusal(&error) { Self::Final(error) } else { Self::NotDone(error) }
     }
 
-    /// The layout names nobody who could be asked.
+    /// Returns the final error for a layout that has no node to send the request to.
     pub(crate) fn no_node() -> Self {
         Self::Final(Error::unavailable("the layout has no active nodes"))
     }
@@ -75,7 +76,7 @@ impl Problem {
     }
 }
 
-/// Whether the cluster refuses the request or the client, so that every node would.
+/// Returns true if the request or the client was rejected for a reason that applies at every node.
 pub(crate) fn is_refusal(error: &Error) -> bool {
     matches!(
         error,
@@ -83,19 +84,21 @@ pub(crate) fn is_refusal(error: &Error) -> bool {
     )
 }
 
-/// Whether another node may do better.
+/// Returns true if the node or its connection caused the failure, so that another node may succeed.
 fn is_of_the_node(error: &Error) -> bool {
     error.is_retryable() || is_outcome_unknown(error)
 }
 
 fn leaves_doubt(error: &Error) -> bool {
-    // Without a reason it is the connection that failed, perhaps after the node had the request.
+    // `Unavailable` without a reason means that the connection failed, possibly after the node received the
+    // request.
     is_outcome_unknown(error) || matches!(error, Error::Unavailable(_)) && !has_reason(error)
 }
 
-/// Whether the node ran out of time, lost its disk, or says itself that it does not know.
+/// Returns true if the request timed out, the node's disk failed, or the node itself reports the outcome as
+/// unknown.
 fn is_outcome_unknown(error: &Error) -> bool {
-    // These say what was reached, which stands.
+    // These errors report how many replicas responded, so their outcome is known.
     if matches!(error, Error::Partial(_) | Error::ConsistencyNotReached(_)) {
         return false;
     }

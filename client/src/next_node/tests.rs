@@ -1,4 +1,4 @@
-//! Which failures go to the next node, when that ends, and what is told then.
+//! Tests for which failures are retried, when retries stop, and which error is returned.
 
 use std::collections::BTreeMap;
 use std::future::ready;
@@ -25,7 +25,8 @@ fn limits(attempts_max: u32, deadline: Option<Instant>) -> Limits<'static> {
     Limits { attempts_max, deadline, pauses: None }
 }
 
-/// Nodes that fail in these ways, one after the other; says what is told, and how many were asked.
+/// Simulates one node per error, each failing in turn. Returns the resulting error and the number of nodes
+/// tried.
 async fn fail(problems: Vec<Problem>) -> (Error, usize) {
     let mut asked = 0;
     let error = ask_each(problems, None, |problem| {
@@ -141,7 +142,8 @@ async fn it_ends_with_the_attempts_or_before_a_pause_that_would_pass_the_deadlin
     assert_eq!(asked(Limits { pauses, ..limits(5, None) }).await, 5);
     let deadline = runtime::now() + Duration::from_millis(200);
     assert!(asked(Limits { pauses, ..limits(u32::MAX, Some(deadline)) }).await > 2);
-    // Timers round up to a millisecond, so a pause that ends just before the deadline wakes at it.
+    // Timers round up to a millisecond, so a backoff that ends just before the deadline wakes up exactly at
+    // the deadline.
     assert!(
         began < runtime::now() && runtime::now() <= deadline,
         "it waits between attempts, and not in vain"

@@ -1,4 +1,4 @@
-//! Many calls on one stream.
+//! Multiplexes many requests over one gRPC stream.
 
 mod outgoing;
 mod state;

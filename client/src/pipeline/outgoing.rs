@@ -1,5 +1,5 @@
-//! The requests of one stream, as tonic pulls them: everything that waits goes
-//! at once, so batches grow by themselves while the connection is busy.
+//! The sending half of a pipeline. Each poll sends the queued requests as one batch, so batches grow
+//! automatically while the connection is busy.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -12,18 +12,21 @@ use tokio::sync::oneshot;
 
 use super::stream::{Next, Pipeline};
 
-/// See the module.
+/// The stream of request batches that tonic polls and sends to the node.
 pub(crate) struct Outgoing {
     pipeline: Arc<Pipeline>,
-    /// None once the node has opened the stream.
+    /// Signals that the node has accepted the stream. `None` once the signal has arrived.
     opening: Option<oneshot::Receiver<()>>,
-    /// There was nothing to send, so the next poll comes with the first call of a batch.
+    /// True if the queue was empty at the last poll, so the next poll is triggered by the first request of a
+    /// new batch.
     is_idle: bool,
 }
 
 impl Outgoing {
-    /// Sends nothing until it is told that the node has opened the stream: what was sent on a
-    /// connection that the node then did not take may have been done, as far as anybody can tell.
+    /// Creates the stream, and a sender for signaling that the node has accepted it.
+    ///
+    /// Nothing is sent before that signal. If the node then rejected the connection, any request already sent
+    /// would have an unknown outcome.
     pub(crate) fn new(pipeline: Arc<Pipeline>) -> (Self, oneshot::Sender<()>) {
         let (opened, opening) = oneshot::channel();
         (Self { pipeline, opening: Some(opening), is_idle: false }, opened)
@@ -41,8 +44,9 @@ impl Stream for Outgoing {
             self.opening = None;
         }
         if std::mem::take(&mut self.is_idle) {
-            // One message of answers wakes many callers. Those that are ready to run make their next calls first, and
-            // these share a message, too: a message costs as much as many calls do.
+            // Yield once before sending. One response message wakes many callers, and yielding lets them
+            // queue their next requests into the same batch. That pays off, because one message costs as much
+            // as many requests.
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }

@@ -1,4 +1,4 @@
-//! Who waits for which answer, and what is still to be sent.
+//! A pipeline's bookkeeping: the callers that wait for responses, and the queue of unsent requests.
 
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 use super::stream::{Answer, Limits};
 use crate::error::Error;
 
-/// The calls of one stream.
+/// The mutable state of one pipeline stream.
 #[derive(Default)]
 pub(super) struct State {
     pub(super) slots: Vec<Slot>,
@@ -18,12 +18,14 @@ pub(super) struct State {
     pub(super) queue_bytes: usize,
     pub(super) waker: Option<Waker>,
     pub(super) closed: Option<Error>,
-    /// Which start of the node answers; none: not known yet, or the node does not say.
+    /// The node's incarnation. `None` until the stream opens, or if the node does not report one.
     pub(super) incarnation: Option<u32>,
 }
 
-/// A call's id is its slot and the slot's generation, so that an answer that
-/// comes after its caller has gone finds nobody, not somebody else.
+/// The state of one request in flight.
+///
+/// A request ID combines the slot's index and generation. A late response therefore cannot reach another
+/// caller that has reused the slot.
 #[derive(Default)]
 pub(super) struct Slot {
     pub(super) generation: u32,
@@ -34,11 +36,12 @@ pub(super) struct Slot {
 pub(super) struct Waiting {
     pub(super) call: PipelineCall,
     pub(super) bytes: usize,
-    /// The only start of the node that may get the call.
+    /// If set, the request may be sent only to this incarnation of the node.
     pub(super) only_for: Option<u32>,
 }
 
 impl State {
+    /// Assigns a slot to a new request, and returns the request's ID.
     pub(super) fn reserve(&mut self, answer: oneshot::Sender<Answer>) -> u64 {
         let index = self.free.pop().unwrap_or_else(|| {
             self.slots.push(Slot::default());
@@ -65,20 +68,22 @@ impl State {
         answer
     }
 
-    /// Whether a call is for a start of the node that is over.
+    /// Returns true if a request is pinned to an incarnation other than the node's current one.
     pub(super) fn is_too_late(&self, only_for: Option<u32>) -> bool {
         only_for.zip(self.incarnation).is_some_and(|(wanted, incarnation)| wanted != incarnation)
     }
 
-    /// Takes the calls that wait for a start of the node that is over.
+    /// Releases the queued requests that are pinned to an earlier incarnation of the node, and returns their
+    /// response senders.
     pub(super) fn take_too_late(&mut self) -> Vec<oneshot::Sender<Answer>> {
         let late = self.queue.iter().filter(|waiting| self.is_too_late(waiting.only_for));
         let late: Vec<u64> = late.map(|waiting| waiting.call.id).collect();
-        // Those that nobody waits for are not sent.
+        // The requests stay in the queue, but `take_batch` skips any request whose slot was released.
         late.into_iter().filter_map(|id| self.release(id)).collect()
     }
 
-    /// Calls whose callers have gone make room first.
+    /// Returns true if `bytes` more fit into the send queue. If the queue is full, first drops the requests
+    /// that were canceled.
     pub(super) fn has_room(&mut self, bytes: usize, bytes_max: usize) -> bool {
         if self.queue_bytes + bytes > bytes_max {
             let queue = std::mem::take(&mut self.queue);
@@ -88,11 +93,15 @@ impl State {
         self.queue_bytes + bytes <= bytes_max
     }
 
+    /// Dequeues as many requests as fit into one message, and marks them as sent. Canceled requests are
+    /// dropped.
     pub(super) fn take_batch(&mut self, limits: &Limits) -> Vec<PipelineCall> {
         let (mut calls, mut bytes) = (Vec::new(), 0);
         while let Some(waiting) = self.queue.front() {
             let full =
                 calls.len() >= limits.batch_calls_max || bytes + waiting.bytes > limits.batch_bytes_max;
+            // A request larger than `batch_bytes_max` is sent in a batch of its own, so that it cannot block
+            // the queue.
             if full && !calls.is_empty() {
                 break;
             }

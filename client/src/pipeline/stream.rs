@@ -1,4 +1,4 @@
-//! One stream: many callers, one connection, no task for each call.
+//! A pipeline stream, which many callers share without a separate task per request.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,33 +17,34 @@ use super::state::{Slot, State, Waiting};
 use crate::error::{Details, Error};
 use crate::trace;
 
-/// Bounds of one stream.
+/// The size and concurrency limits of one pipeline stream.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// Calls under way.
+    /// The maximum number of requests in flight.
     pub(crate) in_flight_max: usize,
-    /// Bytes waiting to be sent.
+    /// The maximum size of the send queue, in bytes.
     pub(crate) queue_bytes_max: usize,
-    /// Bytes of one call.
+    /// The maximum size of one request, in bytes.
     pub(crate) call_bytes_max: usize,
-    /// Calls in one message.
+    /// The maximum number of requests in one message.
     pub(crate) batch_calls_max: usize,
-    /// Bytes in one message; a single larger call goes alone.
+    /// The maximum size of one message, in bytes. A larger request is sent on its own.
     pub(crate) batch_bytes_max: usize,
 }
 
-/// Why there is no answer.
+/// The reason why a request got no response.
 #[derive(Clone, Debug)]
 pub(crate) enum Failure {
-    /// Nothing came of the call: it never left this process, or the node did not take it.
+    /// The request had no effect. It was never sent, or the node did not accept it.
     NotDone(Error),
-    /// The call may have arrived.
+    /// The request was sent, and the node may have executed it.
     Unknown(Error),
 }
 
 pub(super) type Answer = Result<Reply, Failure>;
 
-/// The calls of one stream. No lock is held over an await; no task a call.
+/// Multiplexes requests over one stream, and matches responses to their callers. It never holds a lock across
+/// an await.
 pub(crate) struct Pipeline {
     limits: Limits,
     permits: Semaphore,
@@ -52,11 +53,11 @@ pub(crate) struct Pipeline {
     answers: AtomicU64,
 }
 
-/// What the writer is to do.
+/// The next action for the task that writes to the stream.
 pub(super) enum Next {
-    /// Send these.
+    /// Send this batch of requests.
     Send(Vec<PipelineCall>),
-    /// Wait for a call.
+    /// Wait until a request is queued.
     Wait,
     /// End the stream.
     End,
@@ -73,12 +74,11 @@ impl Pipeline {
         })
     }
 
-    /// Sends a call and waits for its answer until `give_up_at`; `timeout_ms` is
-    /// what the node is told. A call that was given up (also by dropping the
-    /// future) before it was sent never is.
+    /// Sends a request and waits for its response until `deadline`. `timeout_ms` is the timeout that the node
+    /// applies. A request that times out or is dropped while still queued is never sent.
     ///
-    /// If `only_for` names a start of the node no other one gets the call: to it a
-    /// write that it made before would be a new one.
+    /// If `required_incarnation` is set, only that incarnation of the node receives the request. A restarted
+    /// node would not recognize a retried write, and would apply it again.
     pub(crate) async fn call(
         &self,
         call: Call,
@@ -102,29 +102,31 @@ impl Pipeline {
         }
     }
 
-    /// Whether the stream takes no more calls.
+    /// Returns true if the pipeline accepts no more requests.
     pub(crate) fn is_closed(&self) -> bool {
         self.permits.is_closed()
     }
 
-    /// The node has opened the stream, and says which of its starts it is in.
+    /// Records the incarnation that the node reported when it accepted the stream. Fails the queued requests
+    /// that are pinned to another incarnation.
     pub(crate) fn opened(&self, incarnation: Option<u32>) {
         let mut state = self.state.lock();
         state.incarnation = incarnation;
         let late = state.take_too_late();
         drop(state);
         for answer in late {
-            // A caller that has just gone does not want it.
+            // Sending fails only if the caller has just canceled the request.
             drop(answer.send(Err(Failure::NotDone(started_anew()))));
         }
     }
 
-    /// See [`Self::opened`].
+    /// Returns the node's incarnation, if the stream is open and the node reported one.
     pub(crate) fn incarnation(&self) -> Option<u32> {
         self.state.lock().incarnation
     }
 
-    /// Answers that have come so far; tells a slow call from a dead node.
+    /// Returns the number of responses received so far. A rising count distinguishes a slow request from a
+    /// dead node.
     pub(crate) fn answers(&self) -> u64 {
         self.answers.load(Ordering::Relaxed)
     }
@@ -134,14 +136,14 @@ impl Pipeline {
         self.stop.notified().await;
     }
 
-    /// The stream broke: fails every call under way, and all later ones. What was sent may
-    /// have been done.
+    /// Closes the pipeline after its stream broke, and fails all current and future requests. Requests that
+    /// were already sent have an unknown outcome.
     pub(crate) fn close(&self, error: Error) {
         self.finish(error, Failure::Unknown);
     }
 
-    /// The node ended the stream, which it does only once every call that it took has its
-    /// answer: as [`Self::close`], but what has none was not done.
+    /// Closes the pipeline after the node ended the stream cleanly. A node does that only after responding to
+    /// every request that it accepted, so the remaining requests fail as not executed.
     pub(crate) fn end(&self, error: Error) {
         self.finish(error, Failure::NotDone);
     }
@@ -160,15 +162,16 @@ impl Pipeline {
         for Slot { sent, answer, .. } in slots {
             let failure = if sent { of_sent } else { Failure::NotDone };
             if let Some(answer) = answer {
-                // A caller that has just gone does not want it.
+                // Sending fails only if the caller has just canceled the request.
                 drop(answer.send(Err(failure(error.clone()))));
             }
         }
         wake(waker);
+        // `notify_one` stores a permit, so the stream's task sees the signal even if it is not waiting yet.
         self.stop.notify_one();
     }
 
-    /// Hands answers to those who wait for them.
+    /// Delivers each response to the caller that waits for it. Responses to canceled requests are dropped.
     pub(crate) fn complete(&self, replies: Vec<PipelineReply>) {
         self.answers.fetch_add(replies.len() as u64, Ordering::Relaxed);
         let mut found = Vec::with_capacity(replies.len());
@@ -176,14 +179,16 @@ impl Pipeline {
         for PipelineReply { id, reply } in replies {
             found.extend(state.release(id).zip(reply));
         }
+        // Release the lock before waking the callers, which need it to queue their next requests.
         drop(state);
         for (answer, reply) in found {
-            // A caller that has just gone does not want it.
+            // Sending fails only if the caller has just canceled the request.
             drop(answer.send(Ok(reply)));
         }
     }
 
-    /// What to send now: as many waiting calls as one message may hold.
+    /// Returns the writer's next action. If the queue is empty, registers `waker` to be woken by the next
+    /// request.
     pub(super) fn next(&self, waker: &Waker) -> Next {
         let mut state = self.state.lock();
         if state.closed.is_some() {
@@ -205,6 +210,8 @@ impl Pipeline {
     ) -> Result<(Ticket<'_>, oneshot::Receiver<Answer>), Failure> {
         let (sender, receiver) = oneshot::channel();
         let traceparent = trace::traceparent();
+        // The real ID is assigned under the lock. `u64::MAX` has the longest encoding, so the size is never
+        // underestimated.
         let mut call = PipelineCall { id: u64::MAX, timeout_ms, call: Some(call), traceparent };
         let bytes = call.encoded_len();
         if bytes > self.limits.call_bytes_max {
@@ -235,7 +242,7 @@ impl Pipeline {
     }
 }
 
-/// Gives a call up when its caller goes before the answer comes.
+/// A guard that cancels a request if its caller is dropped before the response arrives.
 struct Ticket<'p> {
     pipeline: &'p Pipeline,
     id: u64,
@@ -243,11 +250,13 @@ struct Ticket<'p> {
 }
 
 impl Ticket<'_> {
-    /// Whether the call has been handed to the connection, as far as is known.
-    /// Gives it up at the same time, so that it is not sent afterwards.
+    /// Cancels the request, and returns true if it may already have been sent. Both happen under one lock, so
+    /// the request cannot be sent afterward.
     fn give_up(mut self) -> bool {
         self.armed = false;
         let mut state = self.pipeline.state.lock();
+        // A released slot means that the request completed or the pipeline closed concurrently. Assume that
+        // the request was sent.
         let sent = state.slot(self.id).is_none_or(|slot| slot.sent);
         drop(state.release(self.id));
         sent

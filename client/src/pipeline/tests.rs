@@ -1,4 +1,4 @@
-//! Tests of the packing, without a connection.
+//! Tests for request batching and response matching, without a network connection.
 
 use std::task::Waker;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! This client's own opinion of a node.
+//! Tracks a node's health from the outcomes of this client's requests.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
@@ -6,9 +6,10 @@ use std::time::Duration;
 const PAUSE_FIRST_MS: u64 = 100;
 const PAUSE_MAX_MS: u64 = 10_000;
 
-/// A node that failed is left alone for a while: 100 ms, doubling with each
-/// failure in a row up to 10 s. Calls that fail together are one failure. Times are
-/// since some moment that all calls share.
+/// A node's recent failures, and the cooldown during which the client avoids that node.
+///
+/// The cooldown starts at 100 ms and doubles with each consecutive failure, up to 10 s. Failures during a
+/// cooldown do not count again. All times are measured from the client's start.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
     failures: AtomicU32,
@@ -16,34 +17,42 @@ pub(crate) struct Health {
 }
 
 impl Health {
-    /// 0 if the node is worth a call, else its failures in a row. `repeatable`: the call can be made at another
-    /// node if this one turns out to be silent. Others are not the ones to find out that a node is back.
+    /// Returns 0 if the node should get the request, and otherwise its number of consecutive failures.
+    ///
+    /// `can_retry_elsewhere` is true if the request can fail over when this node does not respond. Other
+    /// requests avoid the node for longer, so that they are not the first to test whether it has recovered.
     pub(crate) fn failures(&self, repeatable: bool, now: impl FnOnce() -> Duration) -> u32 {
         let is_worth_it = if repeatable { self.usable(now) } else { self.proven(now) };
         if is_worth_it { 0 } else { self.failures.load(Ordering::Relaxed).max(1) }
     }
 
-    /// Whether the node may be tried. Cheap while nothing has failed: `now` is not asked.
+    /// Returns true if the node is not in a cooldown. `now` is called only after a failure, which keeps the
+    /// common case cheap.
     pub(crate) fn usable(&self, now: impl FnOnce() -> Duration) -> bool {
         self.failures.load(Ordering::Relaxed) == 0
             || self.usable_from_ms.load(Ordering::Relaxed) <= as_ms(now())
     }
 
-    /// The same, and it has been back for long enough.
+    /// Returns true if the node has no recorded failure, or if its cooldown ended at least `COOLDOWN_MAX_MS`
+    /// ago.
     fn proven(&self, now: impl FnOnce() -> Duration) -> bool {
         self.failures.load(Ordering::Relaxed) == 0
             || self.usable_from_ms.load(Ordering::Relaxed).saturating_add(PAUSE_MAX_MS) <= as_ms(now())
     }
 
-    /// An answer came.
+    /// Records a successful response, which ends any cooldown.
     pub(crate) fn succeeded(&self) {
+        // Check before storing, so that successful requests do not contend on a shared cache line.
         if self.failures.load(Ordering::Relaxed) != 0 {
             self.failures.store(0, Ordering::Relaxed);
         }
     }
 
-    /// No answer came, or the node asked to be left alone for `retry_after_ms`.
+    /// Records a failure and starts or extends the cooldown. The cooldown lasts at least `retry_after_ms`,
+    /// the delay that the node requested.
     pub(crate) fn failed(&self, now: Duration, retry_after_ms: u32) {
+        // One outage fails many concurrent requests. Count only the first of them, or the cooldown would jump
+        // to its maximum.
         let is_another = self.usable(|| now);
         let failures = match is_another {
             true => self.failures.fetch_add(1, Ordering::Relaxed),

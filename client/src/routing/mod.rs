@@ -1,4 +1,4 @@
-//! Where a call goes.
+//! Request routing: maps a session to its partition, and ranks nodes by locality and health.
 
 mod health;
 mod place;

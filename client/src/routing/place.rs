@@ -1,34 +1,38 @@
-//! The partition of a session, from its public locator.
+//! Computes a session's partition from its locator, a hash prefix that requires no secret key.
 
 use std::sync::LazyLock;
 
 use blake3::hazmat::{ContextKey, HasherExt, hash_derive_key_context};
 
-/// What stands before the secret of a rotated id.
+/// Separates the original ID from the secret in a rotated session ID.
 const SEPARATOR: char = '~';
 
 const LOCATOR_CONTEXT: &str = "sojourn 2026-11 session locator v1";
 
-/// The context takes a hash of its own, which is the same for all sessions.
+/// The BLAKE3 key derived from `LOCATOR_CONTEXT`. It is the same for all sessions, so it is computed only
+/// once.
 static LOCATOR_KEY: LazyLock<ContextKey> = LazyLock::new(|| hash_derive_key_context(LOCATOR_CONTEXT));
 
-/// The part of an id that finds the session: the one that rotations leave as it is.
+/// Returns the original ID within a session ID. This part locates the session, and rotations do not change
+/// it.
 pub(crate) fn first_id(id: &str) -> &str {
     id.split_once(SEPARATOR).map_or(id, |(first, _)| first)
 }
 
-/// Where a call belongs.
+/// Determines which nodes a request should be routed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// Any node does.
+    /// Any node can serve the request.
     Anywhere,
-    /// At a replica of the partition with these leading bits of the session's key.
+    /// The request should go to a replica of the partition for this 16-bit session key prefix.
     Leading(u16),
 }
 
 impl Place {
-    /// The place of a session: the first two bytes of BLAKE3 in key-derivation
-    /// mode over namespace, a zero byte and the first part of the id, as the nodes compute it.
+    /// Returns the routing target for a session, computed the same way as on the nodes.
+    ///
+    /// The key prefix is the first two bytes of a BLAKE3 hash in key derivation mode. The input is the
+    /// namespace, a zero byte and the session's original ID.
     pub(crate) fn of(namespace: &str, session_id: &str) -> Self {
         let mut hasher = blake3::Hasher::new_from_context_key(&LOCATOR_KEY);
         hasher.update(namespace.as_bytes()).update(&[0]).update(first_id(session_id).as_bytes());
@@ -37,7 +41,7 @@ impl Place {
     }
 }
 
-/// The partition, of `count`, of a key with these leading bits.
+/// Maps a 16-bit key prefix to one of `count` partitions.
 pub(super) fn partition(leading: u16, count: u32) -> usize {
     let partition = (u64::from(leading) * u64::from(count)) >> 16;
     usize::try_from(partition).unwrap_or(usize::MAX)

@@ -1,4 +1,4 @@
-//! The layout as a client sees it, and the order in which nodes are asked.
+//! The client's view of the partition layout, and the order in which it tries nodes.
 
 use std::collections::BTreeMap;
 
@@ -6,7 +6,7 @@ use sojourn_proto::cluster::v1::Layout;
 
 use super::place::{Place, partition};
 
-/// A node that takes calls.
+/// The name, region and address of a node that serves requests.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TableNode {
     pub(crate) name: String,
@@ -14,22 +14,23 @@ pub(crate) struct TableNode {
     pub(crate) address: String,
 }
 
-/// Nodes and which of them hold which partitions. A node is named by its index.
+/// The nodes in the layout, and the replicas of each partition. Nodes are identified by their index in
+/// `nodes`.
 #[derive(Debug, Default)]
 pub(crate) struct Table {
     pub(crate) version: u64,
-    /// Tells layouts of one version apart; 0: the node does not say.
+    /// Orders layouts that have the same version. 0 if the node did not report an epoch.
     pub(crate) epoch: u64,
     pub(crate) nodes: Vec<TableNode>,
     partition_count: u32,
-    /// Entry `i` is partition `i`: replicas of all regions, in order of preference.
+    /// For each partition, the indexes of its replicas in all regions, in order of preference.
     replicas: Vec<Box<[usize]>>,
     own_nodes: Vec<usize>,
     other_nodes: Vec<usize>,
 }
 
 impl Table {
-    /// Reads a layout, for a client in `region`.
+    /// Builds the routing table from a layout, for a client in `region`.
     pub(crate) fn new(layout: &Layout, region: &str) -> Self {
         let nodes: Vec<TableNode> = layout
             .nodes
@@ -52,14 +53,19 @@ impl Table {
         Self { version, epoch, nodes, partition_count, replicas, own_nodes, other_nodes }
     }
 
-    /// The index of a node; none if the layout does not name it.
+    /// Returns a node's index, or `None` if the node is not in the layout.
     pub(crate) fn index_of(&self, node: &TableNode) -> Option<usize> {
         self.nodes.iter().position(|known| known == node)
     }
 
-    /// All nodes, best first: replicas of the own region, other nodes of the own
-    /// region (they forward), replicas elsewhere, other nodes elsewhere. `spread`
-    /// rotates nodes that are equally good.
+    /// Returns all nodes in order of preference:
+    ///
+    /// 1. replicas in the client's region;
+    /// 2. other nodes in that region, which forward the request;
+    /// 3. replicas in remote regions;
+    /// 4. the remaining nodes.
+    ///
+    /// `round_robin_offset` rotates the non-replicas, to balance the load between them.
     pub(crate) fn order(&self, place: Place, spread: usize) -> impl Iterator<Item = usize> + '_ {
         let replicas = self.replicas_of(place);
         let own = move |index: &usize| self.own_nodes.contains(index);
@@ -71,12 +77,12 @@ impl Table {
         own_replicas.chain(own_others).chain(other_replicas).chain(others)
     }
 
-    /// How many partitions there are.
+    /// Returns the number of session partitions.
     pub(crate) fn partition_count(&self) -> u32 {
         self.partition_count
     }
 
-    /// The partition of a place; none of [`Place::Anywhere`].
+    /// Returns the partition that `target` maps to, or `None` for [`Place::Anywhere`].
     pub(crate) fn partition_of(&self, place: Place) -> Option<u32> {
         match place {
             Place::Anywhere => None,
@@ -84,7 +90,7 @@ impl Table {
         }
     }
 
-    /// The replicas of a partition, those of the own region first.
+    /// Returns the replicas of a partition, starting with those in the client's region.
     pub(crate) fn holders(&self, partition: u32) -> impl Iterator<Item = usize> + '_ {
         let held = usize::try_from(partition).ok().and_then(|partition| self.replicas.get(partition));
         let replicas = held.map_or(&[][..], AsRef::as_ref);
@@ -92,8 +98,10 @@ impl Table {
         replicas.iter().copied().filter(own).chain(replicas.iter().copied().filter(move |index| !own(index)))
     }
 
-    /// The node to ask next: the best that is neither tried nor thought to be
-    /// down; else of those that are not tried the one with the fewest `failures`; else the best.
+    /// Returns the node to try next, which is the most preferred node that is healthy and not in `tried`.
+    ///
+    /// If no untried node is healthy, returns the one with the fewest `failures`. If all nodes have been
+    /// tried, returns the most preferred one again.
     pub(crate) fn choose(
         &self,
         place: Place,

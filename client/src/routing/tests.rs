@@ -1,11 +1,12 @@
-//! Tests of where calls go.
+//! Tests for node preference order and partition lookup.
 
 use sojourn_proto::cluster::v1::{Layout, Member, PartitionReplicas};
 
 use super::place::partition;
 use super::*;
 
-/// Two nodes in eu (1, 2), two in us (3, 4), one in ap (5); all but 2 and 4 hold the one partition.
+/// Builds a table with nodes 1 and 2 in `eu`, 3 and 4 in `us`, and 5 in `ap`. Nodes 1, 3 and 5 store the only
+/// partition.
 fn table(region: &str) -> Table {
     let nodes = [(1, "eu"), (2, "eu"), (3, "us"), (4, "us"), (5, "ap")].map(|(replica_id, region)| Member {
         replica_id,
@@ -19,7 +20,7 @@ fn table(region: &str) -> Table {
 }
 
 fn order(region: &str, place: Place, spread: usize) -> Vec<usize> {
-    // Indexes count from 0, replica ids here from 1.
+    // Convert indexes, which start at 0, to replica IDs, which start at 1 in this layout.
     table(region).order(place, spread).map(|index| index + 1).collect()
 }
 
@@ -66,7 +67,7 @@ fn the_partition_is_the_leading_bits() {
     assert_eq!(partition(0xffff, 0), 0);
 }
 
-/// A vector of docs/reference/grpc.md's formula.
+/// Checks a fixed test vector for the locator formula in docs/reference/grpc.md.
 #[test]
 fn the_locator_never_changes() {
     assert_eq!(Place::of("shop", "abc"), Place::Leading(60_299));
@@ -78,7 +79,7 @@ fn the_locator_never_changes() {
     assert_ne!(Place::of("sho", "pabc"), Place::Leading(60_299), "namespace and id are kept apart");
 }
 
-/// The node's own derivation must agree, or calls take a detour.
+/// The client and the node must compute the same partition, or requests need an extra forwarding hop.
 #[test]
 fn the_node_finds_the_same_partition() {
     use sojourn_model::session::Key;

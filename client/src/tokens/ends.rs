@@ -1,27 +1,28 @@
-//! What a verifier knows of the ends of sessions.
+//! The revocations that a token verifier has learned from the change feed.
 
 use std::collections::{HashMap, HashSet};
 
 use super::{Claims, TokenRefused};
 use crate::watch::{WatchEvent, WatchKind};
 
-/// How long an end is kept in mind, in milliseconds: no token lives longer than an hour.
+/// How long a revocation is remembered, in milliseconds. It is twice the maximum token lifetime of one hour.
 const ENDS_AGE_MS_MAX: u64 = 2 * 3_600_000;
 
-/// What has ended lately. Times are in milliseconds since the Unix epoch.
+/// Recent revocations and logouts. All times are in milliseconds since the Unix epoch.
 #[derive(Default)]
 pub(super) struct Ends {
+    /// Revocation times by `sid` claim.
     sessions: HashMap<String, u64>,
-    /// Logouts everywhere, each with the session that goes on.
+    /// Global logouts by principal. Each has its time, and the `sid` of the exempted session, if any.
     principals: HashMap<String, (u64, Option<String>)>,
     everybody_at_ms: Option<u64>,
-    /// Ends before this were not told: the feed began then, or has missed some.
+    /// The time since which this list is complete: the start of the change feed, or its latest gap.
     pub(super) told_since_ms: u64,
-    /// Sessions that a node has found live since.
+    /// The sessions that a node has confirmed as live since `complete_since_ms`.
     confirmed: HashSet<String>,
 }
 
-/// The session's key, as tokens have it.
+/// Formats a session key as it appears in a token's `sid` claim.
 fn sid(key: [u8; 16]) -> String {
     format!("{:032x}", u128::from_be_bytes(key))
 }
@@ -42,6 +43,8 @@ impl Ends {
             }
             (WatchKind::LoggedOut { .. }, None) => self.everybody_at_ms = Some(at_ms),
             (WatchKind::Missed { .. }, _) => {
+                // Always advance the time, so that `confirm` discards any response that was requested before
+                // this gap.
                 self.told_since_ms = now_ms.max(self.told_since_ms + 1);
                 self.confirmed.clear();
             }
@@ -49,13 +52,15 @@ impl Ends {
         }
     }
 
-    /// Takes a node's answer about a session, which was asked for when [`Self::told_since_ms`] was as given.
+    /// Records that a node confirmed a session as live. `complete_since_ms` is the value of that field when
+    /// the request was sent. If the feed has had a gap since then, the confirmation is ignored.
     pub(super) fn confirm(&mut self, sid: String, told_since_ms: u64) {
         if told_since_ms == self.told_since_ms {
             self.confirmed.insert(sid);
         }
     }
 
+    /// Rejects a token if it was revoked, or if this list may have missed its revocation.
     pub(super) fn judge(&self, claims: &Claims) -> Result<(), TokenRefused> {
         if self.has_ended(claims) {
             return Err(TokenRefused::Ended);
@@ -67,6 +72,8 @@ impl Ends {
 
     pub(super) fn forget_old(&mut self, now_ms: u64) {
         let is_new = |at_ms: u64| at_ms.saturating_add(ENDS_AGE_MS_MAX) > now_ms;
+        // All tokens from before `complete_since_ms` have expired by now, so the confirmations are no longer
+        // needed.
         if !is_new(self.told_since_ms) {
             self.confirmed = HashSet::new();
         }
@@ -74,8 +81,10 @@ impl Ends {
         self.principals.retain(|_, (at_ms, _)| is_new(*at_ms));
     }
 
-    /// A region that had not heard of a logout may have made a token after it: so the time of the login counts, too. A
-    /// login in the second of a logout is taken for one before it.
+    /// Returns true if a revocation or logout covers the token.
+    ///
+    /// A region that had not yet received a logout may have issued the token afterward, so the login time is
+    /// checked too. A login in the same second as a logout counts as earlier than the logout.
     fn has_ended(&self, claims: &Claims) -> bool {
         let is_before = |at_ms: u64| {
             let is_login_known = claims.auth_time > 0;

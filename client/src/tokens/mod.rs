@@ -1,4 +1,4 @@
-//! Access tokens: asking for them, and checking them without asking anybody.
+//! Access tokens: requesting them from a node, and verifying them locally.
 
 mod ends;
 mod proof;
@@ -173,7 +173,7 @@ impl Client {
     }
 }
 
-/// In base64url, as tokens and proofs have their hashes.
+/// Returns the SHA-256 hash of `bytes` in base64url, the form that tokens and `DPoP` proofs use.
 fn sha256(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes))
 }

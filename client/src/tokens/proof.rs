@@ -1,4 +1,5 @@
-//! Proofs that the sender of a request has the key that its token is bound to (DPoP, RFC 9449).
+//! Verifies `DPoP` proofs (RFC 9449), which show that a request's sender has the key that its token is bound
+//! to.
 
 use std::collections::HashMap;
 
@@ -12,11 +13,13 @@ use serde::de::DeserializeOwned;
 
 use super::sha256;
 
-/// How far the sender's clock may be off, in seconds.
+/// The maximum difference between a proof's creation time and the current time, in seconds.
 const OFF_S_MAX: u64 = 60;
-/// Proofs that are kept in mind, so that none is good twice: 8 700 requests a second.
+/// The maximum number of proofs remembered for replay detection. This is enough for 8,700 requests per
+/// second.
 const SEEN_MAX: usize = 1 << 20;
-/// With a shared secret in place of a key pair, whoever checks a proof could make one.
+/// The accepted signature algorithms. All are asymmetric, because a shared secret would let the verifier
+/// forge proofs.
 const ALGORITHMS: [(&str, Algorithm); 6] = [
     ("ES256", Algorithm::ES256),
     ("ES384", Algorithm::ES384),
@@ -62,29 +65,34 @@ struct Claims {
     ath: String,
 }
 
-/// What a good proof says.
+/// The facts established by a valid `DPoP` proof.
 pub(super) struct Proven {
-    /// The thumbprint of the key (RFC 7638).
+    /// The thumbprint of the sender's public key (RFC 7638).
     pub(super) thumbprint: String,
-    /// What tells the proof from any other one.
+    /// A hash of the key thumbprint and the `jti` claim, which identifies the proof for replay detection.
     id: [u8; 32],
     iat: u64,
 }
 
 impl KeyProof<'_> {
-    /// None if the proof is not good for this request, at this time, with this access token.
+    /// Verifies the proof's signature, and checks that it matches this request, the current time and
+    /// `access_token`. Returns `None` if any check fails.
     pub(super) fn check(&self, access_token: Option<&str>, now_s: u64) -> Option<Proven> {
         let (signed, signature) = self.header.rsplit_once('.')?;
         let (header, claims) = signed.split_once('.')?;
         let header: Header = decode_part(header)?;
         let (_, algorithm) = ALGORITHMS.into_iter().find(|(name, _)| *name == header.alg)?;
-        // A sender that shows its private key has none.
+        // RFC 9449 forbids a private key (the `d` member) in the header. A key that was disclosed proves
+        // nothing.
         if header.typ != "dpop+jwt" || header.jwk.get("d").is_some() {
             return None;
         }
-        // Only the key's own members are read. Its optional `alg` may be one that the library does not know.
+        // Parse only the key parameters. The optional `alg` member may name an algorithm that `jsonwebtoken`
+        // does not know.
         let jwk =
             Jwk { common: CommonParameters::default(), algorithm: serde_json::from_value(header.jwk).ok()? };
+        // The sender chooses `alg`, so require it to match the key type. This prevents algorithm confusion
+        // attacks.
         let fits_key = match jwk.algorithm {
             AlgorithmParameters::EllipticCurve(_) => matches!(algorithm, Algorithm::ES256 | Algorithm::ES384),
             AlgorithmParameters::OctetKeyPair(_) => algorithm == Algorithm::EdDSA,
@@ -109,17 +117,19 @@ impl KeyProof<'_> {
     }
 }
 
-/// The proofs that have been used and could still be good.
+/// The proofs that were already used and may not have expired yet.
 #[derive(Default)]
 pub(super) struct Seen {
-    /// With the time at which each was made.
+    /// Each proof's creation time in seconds since the Unix epoch, by replay ID.
     proofs: HashMap<[u8; 32], u64>,
-    /// At so many, those that are over are forgotten: each is looked at twice at most on average.
+    /// The cache size that triggers the next removal of expired proofs. It is twice the size after the last
+    /// removal, which keeps the amortized cost constant.
     prune_at: usize,
 }
 
 impl Seen {
-    /// Whether the proof is used for the first time. False also if there is no room to keep it in mind.
+    /// Records a proof, and returns true if this is its first use. Also returns false if the cache is full,
+    /// because a replay could then go undetected.
     pub(super) fn is_first(&mut self, proven: &Proven, now_s: u64) -> bool {
         if self.proofs.len() >= self.prune_at {
             self.proofs.retain(|_, iat| iat.saturating_add(OFF_S_MAX) >= now_s);
@@ -129,7 +139,8 @@ impl Seen {
     }
 }
 
-/// An address without what follows the path, which a proof does not cover.
+/// Normalizes a URL for comparison with the `htu` claim. Removes the query, the fragment and a default port,
+/// and lowercases the host.
 fn place(url: &str) -> Option<http::Uri> {
     let url = url.split(['?', '#']).next()?;
     let uri: http::Uri = url.parse().ok()?;
@@ -144,7 +155,8 @@ fn decode_part<T: DeserializeOwned>(part: &str) -> Option<T> {
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(part).ok()?).ok()
 }
 
-/// The hash of what makes the key, in the order of the names.
+/// Computes a key's JWK thumbprint (RFC 7638), which is the hash of its required members in alphabetical
+/// order.
 fn thumbprint(jwk: &Jwk) -> Option<String> {
     let text = |value: &str| serde_json::to_string(value).ok();
     let members = match &jwk.algorithm {
@@ -226,7 +238,7 @@ mod tests {
         assert!(seen.is_first(&second, NOW_S + 2 * OFF_S_MAX), "it is over, and no longer kept in mind");
     }
 
-    /// openid-client 6.9 created this proof, and reported this thumbprint.
+    /// The proof and the expected thumbprint were generated by the `openid-client` 6.9 library.
     #[test]
     fn a_proof_with_the_algorithm_ed25519_is_accepted() {
         const PROOF: &str = "\
@@ -242,7 +254,7 @@ mod tests {
         assert!(check(&PROOF.replace(".VGbk", ".VGbl")).is_none());
     }
 
-    /// The key and its thumbprint are those of RFC 9449, sections 4.2 and 6.1.
+    /// The key and its thumbprint come from RFC 9449, sections 4.2 and 6.1.
     #[test]
     fn a_thumbprint_is_as_the_standard_has_it() {
         let jwk = json!({

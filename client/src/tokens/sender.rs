@@ -1,4 +1,4 @@
-//! For tests: whoever sends requests with proofs that he has a key, as a browser does.
+//! A test helper that signs `DPoP` proofs with its own key, as a browser does.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

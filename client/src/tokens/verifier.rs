@@ -1,4 +1,4 @@
-//! Checks tokens in the service that gets them.
+//! Verifies access tokens locally, in the service that receives them.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,9 +18,10 @@ use crate::error::Error;
 use crate::runtime;
 use crate::watch::Watch;
 
-/// Keys are asked for again after so long: an operator who replaces a stolen key tells the next one minutes ahead.
+/// How often the public keys are reloaded. The interval is short because, when an operator replaces a stolen
+/// key, the new key is published only minutes before it is used.
 const KEYS_AGE_MAX: Duration = Duration::from_secs(10);
-/// Before the change feed or the keys are asked for again.
+/// The delay between attempts to resubscribe to the change feed.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The claims of an access token. Times are in seconds since the Unix epoch.
@@ -95,6 +96,7 @@ pub struct TokenVerifier {
     _alive: oneshot::Sender<()>,
 }
 
+/// The state that a `TokenVerifier` shares with its background task.
 struct Shared {
     client: Client,
     namespace: String,
@@ -105,7 +107,7 @@ struct Shared {
     proofs: Mutex<Seen>,
 }
 
-/// By their names, with the one algorithm that each is for.
+/// Public keys by key ID (`kid`), each with the only algorithm that it may be used with.
 type Keys = HashMap<String, (Algorithm, DecodingKey)>;
 
 impl Client {
@@ -116,10 +118,12 @@ impl Client {
     /// Fails if no node responds in time, or if this client has no grant to watch the namespace.
     pub async fn token_verifier(&self, namespace: &str, audience: &str) -> Result<TokenVerifier, Error> {
         let watch = self.watch(namespace).revocations_only().await?;
+        // Subscribe first, so that the feed covers every revocation after the time in this response.
         let told = self.get_keys().await?;
         let began_ms =
             if told.answered_at_ms > 0 { told.answered_at_ms } else { self.nodes_clock().now_ms() };
-        // Tokens tell their time in seconds. Those that are made from the next one on need no confirmation.
+        // Token timestamps are whole seconds. Wait for the next second, so that tokens issued from now on
+        // need no confirmation.
         tokio::time::sleep(Duration::from_millis(1_000 - began_ms % 1_000)).await;
         let shared = Arc::new(Shared {
             client: self.clone(),
@@ -185,6 +189,8 @@ impl TokenVerifier {
     /// Fails if no node responds in time, or if this client has no grant to read the namespace.
     pub async fn confirm(&self, token: &str) -> Result<(), Error> {
         let Shared { client, namespace, ends, .. } = &*self.shared;
+        // Read this before sending the request, so that a feed gap during the request invalidates the
+        // confirmation.
         let told_since_ms = ends.read().told_since_ms;
         let is_unconfirmed = |claims: &Claims| ends.read().judge(claims) == Err(TokenRefused::Unconfirmed);
         if let Some(claims) = self.signed(token).ok().filter(is_unconfirmed)
@@ -201,7 +207,8 @@ impl TokenVerifier {
         Ok(claims)
     }
 
-    /// What a token says, if the cluster has signed it for this service and its time is not over.
+    /// Checks a token's signature, issuer, audience, namespace and expiry, and returns its claims. Does not
+    /// check for revocation.
     fn signed(&self, token: &str) -> Result<Claims, TokenRefused> {
         let shared = &self.shared;
         let header = jsonwebtoken::decode_header(token).map_err(|_| TokenRefused::Invalid)?;
@@ -211,7 +218,7 @@ impl TokenVerifier {
         let mut rules = Validation::new(algorithm);
         rules.set_issuer(&[&shared.issuer]);
         rules.set_audience(&[&shared.audience]);
-        // By the nodes' clock, below.
+        // Expiry is checked below, against the estimated cluster time.
         rules.validate_exp = false;
         let decoded =
             jsonwebtoken::decode::<Claims>(token, &key, &rules).map_err(|_| TokenRefused::Invalid)?;
@@ -236,7 +243,8 @@ impl TokenVerifier {
         let now_s = self.shared.client.nodes_clock().now_ms() / 1_000;
         let proven = proof.check(Some(token), now_s).ok_or(TokenRefused::Unproven)?;
         let is_bound_to_it = claims.cnf.get("jkt") == Some(&proven.thumbprint);
-        // Only then: strangers must not fill the memory for proofs.
+        // Record the proof only if the token is bound to its key, so that other senders cannot fill the
+        // replay cache.
         if is_bound_to_it && self.shared.proofs.lock().is_first(&proven, now_s) {
             return Ok(claims);
         }
@@ -252,6 +260,7 @@ impl Shared {
                 let mut ends = self.ends.write();
                 events.iter().for_each(|event| ends.heed(event, now_ms));
             }
+            // Resume from the cursor, so that revocations during the outage are still delivered.
             let cursor = watch.cursor();
             watch = loop {
                 match self.client.watch(&self.namespace).revocations_only().from_cursor(cursor.clone()).await

@@ -1,4 +1,4 @@
-//! A session cookie that says how long the session lasts.
+//! Limits the `Max-Age` of a `tower-sessions` cookie to the session's actual lifetime.
 
 use std::sync::OnceLock;
 use std::task::{Context, Poll};
@@ -10,7 +10,7 @@ use tower_sessions::cookie::time::{Duration, OffsetDateTime};
 use tower_sessions::{Expiry, Session};
 
 tokio::task_local! {
-    /// The session of the request that this task is at.
+    /// The session of the request that the current task is handling.
     static SESSION: OnceLock<Session>;
 }
 
@@ -88,15 +88,15 @@ impl<B, S: Service<Request<B>>> Service<Request<B>> for Inside<S> {
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         if let Some(session) = request.extensions().get::<Session>() {
-            // Outside of the scope there is nobody to tell.
+            // This fails outside the task-local scope, where nothing would read the session anyway.
             let _ = SESSION.try_with(|slot| slot.set(session.clone()));
         }
         self.0.call(request)
     }
 }
 
-/// Tells the request that this task is at for how long the session lasts that was just saved. The
-/// framework makes the cookie after the save, of the session's expiry.
+/// Shortens the current request's session expiry to the lifetime that the node granted. `tower-sessions`
+/// builds the cookie from that expiry after the save. Does nothing unless the application uses `CookieAge`.
 pub(super) fn limit(expires_after_ms: u64) {
     let lasts = Duration::milliseconds(i64::try_from(expires_after_ms).unwrap_or(i64::MAX));
     let correct = |session: &Session| {

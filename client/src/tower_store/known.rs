@@ -1,4 +1,4 @@
-//! What a request knows of its session.
+//! Detects which session keys a request has changed, by comparing hashes of their values.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use super::record::{BASE_KEY, Data};
 use crate::error::Error;
 use crate::model::{Changes, Value};
 
-/// The session as a request read or wrote it last, with a digest in place of each value.
+/// The session as a request last loaded or saved it, with a hash instead of each value.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Known {
     values: BTreeMap<String, Hash>,
@@ -17,7 +17,7 @@ pub(super) struct Known {
 }
 
 impl Known {
-    /// What these values are known by.
+    /// Creates a fingerprint by hashing each value in `data`.
     pub(super) fn of<'d>(
         data: impl IntoIterator<Item = (&'d String, &'d Json)>,
         idle_timeout_ms: u64,
@@ -27,15 +27,15 @@ impl Known {
         Self { values, idle_timeout_ms }
     }
 
-    /// How many names it holds.
+    /// Returns the number of session keys.
     pub(super) fn len(&self) -> usize {
         self.values.len()
     }
 
-    /// What leads from here to `data`, key by key.
+    /// Returns the changes that turn the fingerprinted session into `data`.
     ///
     /// # Errors
-    /// The application uses the reserved key.
+    /// Fails if the application uses the reserved session key.
     pub(super) fn changes_to(&self, data: &Data) -> Result<Changes, Error> {
         let mut changes = Changes::new();
         for name in self.values.keys().filter(|name| !data.contains_key(*name)) {

@@ -1,8 +1,9 @@
-//! Logouts of sessions that no reachable node knows, while regions that may know them are cut off.
+//! Retries logouts in the background while the regions that may have the session are unreachable.
 //!
-//! The framework deletes a session also at a login, by an id that was never stored if the visitor was
-//! new. Such a login must not fail because another region cannot be asked. Nothing tells the two apart, so
-//! both succeed, and the logout is repeated in the background until a node can make it.
+//! `tower-sessions` also deletes a session at login, with an ID that was never stored if the visitor is new.
+//! Such a login must not fail because another region is unreachable. The store cannot distinguish that case
+//! from a real logout. It therefore reports success for both, and retries the revocation until a node can
+//! apply it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,16 +18,17 @@ use crate::model::SessionId;
 use crate::next_node::is_refusal;
 use crate::runtime;
 
-/// Logouts that are repeated at the same time: at most 205 calls a second.
+/// The maximum number of logouts that are retried concurrently. This limits the retries to 205 requests per
+/// second.
 const PENDING_MAX: usize = 1_024;
 
-/// Between two attempts.
+/// The delay before each retry of a logout.
 const PAUSE: Duration = Duration::from_secs(5);
 
-/// How often a logout is repeated: for ten minutes.
+/// The maximum number of retries per logout, which covers ten minutes.
 const ATTEMPTS_MAX: usize = 120;
 
-/// The logouts that are repeated; clones of a store share them.
+/// Runs a bounded number of background logout retries. All clones of a store share the limit.
 pub(super) struct Logouts(Arc<Semaphore>);
 
 impl Default for Logouts {
@@ -36,7 +38,8 @@ impl Default for Logouts {
 }
 
 impl Logouts {
-    /// Makes a logout as soon as a node can tell whether there is such a session.
+    /// Spawns a task that retries a logout until a node gives a definitive response. Drops the logout with a
+    /// warning if too many are pending.
     pub(super) fn repeat(&self, client: Client, namespace: String, id: SessionId) {
         let Ok(room) = Arc::clone(&self.0).try_acquire_owned() else {
             tracing::warn!("dropped a logout: too many logouts are waiting for unreachable regions");
@@ -57,8 +60,8 @@ impl Logouts {
     }
 }
 
-/// Whether an error settles the logout: the session has ended, or no node will ever take the call. After any other
-/// one, also silence, the session may live on.
+/// Returns true if no further retry is needed: the session has ended, or every node would reject the request.
+/// After any other error, including a timeout, the session may still be live.
 fn is_answer(error: &Error) -> bool {
     error.is_gone() || is_refusal(error) || matches!(error, Error::Partial(_))
 }

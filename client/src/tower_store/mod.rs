@@ -1,4 +1,4 @@
-//! Cookie sessions of axum and tower applications, kept in Sojourn.
+//! A Sojourn-backed session store for the `tower-sessions` crate.
 
 mod cookie_age;
 mod known;
@@ -25,7 +25,8 @@ use saves::Saves;
 
 pub use cookie_age::CookieAge;
 
-/// The framework draws 128 random bits, so even one collision is not to be expected.
+/// The maximum number of session IDs to try when creating a session. `tower-sessions` generates 128 random
+/// bits, so even one collision is very unlikely.
 const COLLISIONS_MAX: usize = 3;
 const DELETE_REASON: &str = "deleted";
 
@@ -123,15 +124,19 @@ impl SojournStore {
     async fn save_changes(&self, record: &Record) -> Result<(), Error> {
         let mut data = record.data.clone();
         let loaded = take_base(&mut data);
+        // Compare against this request's previous save if there was one, and otherwise against what it
+        // loaded.
         let known = match (self.saves.last(record), loaded) {
             (Some(saved), _) => saved,
             (None, Some(base)) => Arc::new(Known::of(&base.data, base.idle_timeout_ms)),
-            // The application cleared the session, and with it what was loaded.
+            // The application cleared the record, which also removed the baseline. Compare against the stored
+            // session instead.
             (None, None) => Arc::new(self.current(&record.id).await?),
         };
         let changes = known.changes_to(&data)?;
         let (id, idle_timeout_ms) = (id_of(&record.id), remaining_ms(record.expiry_date));
-        // One that this request has not changed may have been changed by another one meanwhile.
+        // Send the idle timeout only if this request changed it, so that a concurrent request's change is not
+        // overwritten.
         let is_changed = idle_timeout_ms != known.idle_timeout_ms;
         let is_noted = is_changed || !changes.is_empty();
         let saved = if changes.is_empty() {
@@ -143,10 +148,11 @@ impl SojournStore {
             let update = if is_changed { update.idle_timeout_ms(idle_timeout_ms) } else { update };
             update.respond().await.map(|updated| updated.expires_after_ms)
         };
+        // A partial success was still applied, so the next save must not write these changes again.
         if is_noted && matches!(saved, Ok(_) | Err(Error::Partial(_))) {
             self.saves.note(record, Known::of(&data, idle_timeout_ms));
         }
-        // A node of the first release tells 0, which is no time.
+        // Nodes of the first release report 0, which means unknown.
         if let expires_after_ms @ 1.. = saved? {
             cookie_age::limit(expires_after_ms);
         }
@@ -163,7 +169,8 @@ impl SojournStore {
 #[async_trait]
 impl SessionStore for SojournStore {
     async fn create(&self, record: &mut Record) -> session_store::Result<()> {
-        // What was loaded or saved under another id says nothing about the new session, but how it was written.
+        // After an ID change, the new session needs all of the data. The old baseline is used only to
+        // preserve the original encoding of unchanged values.
         let loaded = take_base(&mut record.data).unwrap_or_default();
         self.saves.forget(record);
         for _ in 0..COLLISIONS_MAX {
@@ -192,6 +199,8 @@ impl SessionStore for SojournStore {
         match self.client.revoke(&self.namespace, &id_of(id), DELETE_REASON).await {
             Ok(_) | Err(Error::NotFound | Error::Revoked(_)) => Ok(()),
             Err(Error::NotYet(_)) => {
+                // This region does not know the session and cannot reach the others. Failing here would also
+                // break logins, which delete the old ID, so retry in the background.
                 self.logouts.repeat(self.client.clone(), self.namespace.clone(), id_of(id));
                 Ok(())
             }
@@ -211,8 +220,8 @@ fn id_of(id: &Id) -> SessionId {
     SessionId::from(id.to_string())
 }
 
-/// How long until then, in milliseconds: whole seconds, at least one, so that a duration that is
-/// asked for again is the same one.
+/// Returns the time until `expiry` in milliseconds, rounded up to whole seconds and at least one second. The
+/// rounding makes an unchanged expiry duration compare equal on the next save.
 fn remaining_ms(then: OffsetDateTime) -> u64 {
     let remaining_ms = (then - OffsetDateTime::now_utc()).whole_milliseconds();
     u64::try_from(remaining_ms).unwrap_or_default().div_ceil(1_000).max(1).saturating_mul(1_000)

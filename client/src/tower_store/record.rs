@@ -1,5 +1,5 @@
-//! Between the framework's record and a session: a record carries what was
-//! loaded with it, so that saving it can tell what the request changed.
+//! Converts between `tower-sessions` records and Sojourn sessions. Each record carries a baseline of what was
+//! loaded, so that a save can detect what the request changed.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -11,7 +11,7 @@ use super::known::Known;
 use crate::error::Error;
 use crate::model::{Changes, Session, Value, json};
 
-/// The key in a record's data that holds what was loaded. Never stored.
+/// The reserved key in a record's data that contains the baseline. It is never written to a node.
 pub(super) const BASE_KEY: &str = "sojourn.loaded";
 const DATA: &str = "data";
 const ORIGINALS: &str = "originals";
@@ -19,18 +19,19 @@ const IDLE_TIMEOUT_MS: &str = "idle_timeout_ms";
 
 pub(super) type Data = HashMap<String, Json>;
 
-/// What a request found when it loaded the session.
+/// The session's content at the time a request loaded it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Base {
     pub(super) data: BTreeMap<String, Json>,
-    /// How attributes were written that `data` would be written otherwise: as which document, or as text.
+    /// The stored form of each attribute that would not survive a round trip through `serde_json`. `Some` is
+    /// the original JSON document, and `None` marks a plain text value.
     originals: BTreeMap<String, Option<String>>,
     pub(super) idle_timeout_ms: u64,
 }
 
 impl Base {
-    /// What a session holds. Raw bytes, and what has the reserved name, are another application's
-    /// and stay out of sight.
+    /// Creates a baseline from a session. Attributes with raw bytes or the reserved name belong to another
+    /// application, so they are hidden.
     pub(super) fn of(session: &Session) -> Self {
         let mut base = Self { idle_timeout_ms: session.idle_timeout_ms, ..Self::default() };
         for (name, value) in session.attributes.iter().filter(|(name, _)| *name != BASE_KEY) {
@@ -47,7 +48,8 @@ impl Base {
         base
     }
 
-    /// What has just been created, after `loaded` under another id.
+    /// Returns the baseline for a session that was just created from `data`. `loaded` is the baseline under
+    /// the previous session ID, if there was one.
     pub(super) fn written(loaded: &Self, data: &Data, idle_timeout_ms: u64) -> Self {
         let originals = loaded.untouched(data).map(|(name, _, original)| (name.clone(), original.clone()));
         let originals = originals.collect();
@@ -55,7 +57,8 @@ impl Base {
         Self { data, originals, idle_timeout_ms }
     }
 
-    /// Of what has an original, what `data` still holds as it was read.
+    /// Returns the attributes that have an original encoding and are unchanged in `data`. Each item is (name,
+    /// parsed value, original encoding).
     fn untouched(&self, data: &Data) -> impl Iterator<Item = (&String, &Json, &Option<String>)> {
         self.originals.iter().filter_map(|(name, original)| {
             let read = self.data.get(name)?;
@@ -63,10 +66,10 @@ impl Base {
         })
     }
 
-    /// Hides it in a record's data.
+    /// Stores this baseline in a record's data, under the reserved key.
     ///
     /// # Errors
-    /// The application uses the key itself.
+    /// Fails if the application uses the reserved key itself.
     pub(super) fn put(&self, data: &mut Data) -> Result<(), Error> {
         if data.contains_key(BASE_KEY) {
             return Err(Error::protocol(format!("the session key {BASE_KEY:?} is reserved")));
@@ -81,7 +84,8 @@ impl Base {
     }
 }
 
-/// Takes what was loaded out of a record's data, if it is still there.
+/// Removes the baseline from a record's data and returns it. Returns `None` if it is missing, for example
+/// because the application cleared the record.
 pub(super) fn take_base(data: &mut Data) -> Option<Base> {
     let Json::Object(mut base) = data.remove(BASE_KEY)? else { return None };
     let idle_timeout_ms = base.get(IDLE_TIMEOUT_MS).and_then(Json::as_u64).unwrap_or_default();
@@ -90,11 +94,11 @@ pub(super) fn take_base(data: &mut Data) -> Option<Base> {
     Some(Base { data: data.into_iter().collect(), originals, idle_timeout_ms })
 }
 
-/// All of `data`, for a new session. What was loaded under another id and is untouched is written
-/// as it was, also where `serde_json` has read it with loss, or not at all.
+/// Returns the changes that write all of `data` to a new session. Values that were loaded under another ID
+/// and are unchanged keep their original encoding, even if `serde_json` could not parse them exactly.
 ///
 /// # Errors
-/// The application uses the reserved key.
+/// Fails if the application uses the reserved key.
 pub(super) fn content(loaded: &Base, data: &Data) -> Result<Changes, Error> {
     let mut content = Known::default().changes_to(data)?;
     for (name, read, original) in loaded.untouched(data) {
@@ -104,16 +108,16 @@ pub(super) fn content(loaded: &Base, data: &Data) -> Result<Changes, Error> {
     Ok(content)
 }
 
-/// The record of a live session.
+/// Converts a live session to a `tower-sessions` record with an embedded baseline.
 ///
 /// # Errors
-/// It expires beyond the calendar.
+/// Fails only if the data contains the reserved key, which `Baseline::from_session` rules out.
 pub(super) fn record_of(id: Id, session: &Session) -> Result<Record, Error> {
     let base = Base::of(session);
     let mut data: Data = base.data.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
     base.put(&mut data)?;
-    // The record's time is the application's, which may differ from the nodes' by any amount: only
-    // durations are taken over. The framework counts from the use that this is.
+    // The record's expiry uses the application's clock, which may differ from the cluster's by any amount, so
+    // transfer only a duration. `tower-sessions` counts that duration from the current request.
     let expires_after_ms = session.expires_at_ms.saturating_sub(session.last_seen_ms);
     let expires_after = Duration::milliseconds(i64::try_from(expires_after_ms).unwrap_or(i64::MAX));
     Ok(Record { id, data, expiry_date: OffsetDateTime::now_utc().saturating_add(expires_after) })
@@ -172,7 +176,7 @@ mod tests {
         later.attributes.insert("coupon".into(), Value::json("7"));
         let second = record_of(Id(1), &later).unwrap();
         first.data.insert("theme".into(), json!("light"));
-        // The first request knows nothing of the coupon and must not remove it.
+        // The first request never loaded the coupon, so it must not remove it.
         assert_eq!(saved(&first), Changes::new().set("theme", Value::json(r#""light""#)));
         assert!(saved(&second).is_empty());
     }

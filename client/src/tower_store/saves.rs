@@ -1,13 +1,13 @@
-//! What requests that are under way have saved.
+//! Remembers what each request in flight saved last.
 //!
-//! A request may save its record several times, and each time only what changed since the last one
-//! may be written. The framework lends the record to a save for reading alone, so that cannot be
-//! noted in it. But a record stays at one place in memory until its request has ended, so it is
-//! noted here, by that place. Whether it is still the same record, its hash map tells, which has a
-//! seed of its own.
+//! A request may save its record several times, and each save must write only what changed since the previous
+//! one. `tower-sessions` passes the record to `save` by shared reference, so the saved state cannot be stored
+//! in the record. However, a record stays at one memory address until its request ends, so the state is
+//! stored here under that address. The random seed of the record's hash map detects when another record
+//! reuses the address.
 //!
-//! Nobody tells when a request ends. What it has left is dropped when another request saves from
-//! the same place, or once many others have saved; it has names and digests, no values.
+//! The store is not notified when a request ends. An entry is dropped when another request saves from the
+//! same address, or after many other saves. Entries contain only names and hashes, never values.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -18,31 +18,32 @@ use tower_sessions::session::Record;
 
 use super::known::Known;
 
-/// Names after which the notes are divided anew: twice as many are kept at most, some 20 MB.
+/// The number of session key names after which a new generation of entries starts. Two generations are kept,
+/// which take about 20 MB in total.
 const NAMES_MAX: usize = 65_536;
 
-/// See the module.
+/// A bounded cache of the state that each `tower-sessions` record had at its last save.
 #[derive(Default)]
 pub(super) struct Saves(Mutex<Notes>);
 
-/// Notes by the place of their record.
+/// Two generations of save entries, keyed by the record's memory address.
 #[derive(Default)]
 struct Notes {
     recent: HashMap<usize, Note>,
-    /// Those that were recent when there were too many; dropped when there are again.
+    /// The previous generation, which is dropped when `current` fills up again.
     earlier: HashMap<usize, Note>,
-    /// In the recent ones.
+    /// The size of `current`: the number of session key names, plus one for each entry.
     names: usize,
 }
 
 struct Note {
-    /// Which record it is about.
+    /// Identifies the record, in case another record reuses its address.
     seed: u64,
     known: Arc<Known>,
 }
 
 impl Saves {
-    /// What the request of this record saved last, if it has saved.
+    /// Returns the fingerprint from the record's last save, if it has been saved before.
     pub(super) fn last(&self, record: &Record) -> Option<Arc<Known>> {
         let notes = self.0.lock();
         let (place, seed) = (place(record), seed(record));
@@ -50,7 +51,7 @@ impl Saves {
         found.find(|note| note.seed == seed).map(|note| Arc::clone(&note.known))
     }
 
-    /// Takes note of what was saved.
+    /// Remembers the fingerprint of a record that was just saved.
     pub(super) fn note(&self, record: &Record, known: Known) {
         let mut notes = self.0.lock();
         notes.names += 1 + known.len();
@@ -63,7 +64,8 @@ impl Saves {
         }
     }
 
-    /// Forgets a record, which holds itself what was saved.
+    /// Removes a record's entry. Used when a session is created, after which the record's own baseline is up
+    /// to date.
     pub(super) fn forget(&self, record: &Record) {
         self.0.lock().forget(place(record));
     }
@@ -82,6 +84,7 @@ fn place(record: &Record) -> usize {
     std::ptr::from_ref(record).addr()
 }
 
+/// Returns a value that identifies the random seed of the record's hash map.
 fn seed(record: &Record) -> u64 {
     record.data.hasher().hash_one(0)
 }

@@ -1,4 +1,4 @@
-//! gRPC channels over the connector and TLS.
+//! Creates gRPC channels that run over the client's `Connector` and TLS.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,9 +18,9 @@ use super::identity::Expected;
 use super::tls::Credentials;
 use crate::config::{ClientConfig, ConfigError, TlsConfig};
 
-/// A silent connection is asked for a sign of life after this long.
+/// How long a connection may be idle before the client sends an HTTP/2 keepalive ping.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// And is given up after this long without one.
+/// How long the client waits for the response to a keepalive ping before it closes the connection.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 const HEADER_LIST_BYTES_MAX: u32 = 16 << 10;
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
@@ -28,7 +28,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 
 type SecureStream = TlsStream<Box<dyn Connection>>;
 
-/// Makes channels to nodes.
+/// Creates mTLS gRPC channels to nodes.
 pub(crate) struct Dialer {
     connector: Arc<dyn Connector>,
     credentials: Arc<RwLock<Arc<Credentials>>>,
@@ -38,10 +38,10 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    /// Parses the certificates; connects to nothing.
+    /// Creates a dialer and parses its certificates. It does not connect yet.
     ///
     /// # Errors
-    /// A certificate or the key is not usable.
+    /// Fails if a certificate or the key is invalid.
     pub(crate) fn new(config: &ClientConfig, connector: Arc<dyn Connector>) -> Result<Self, ConfigError> {
         Ok(Self {
             connector,
@@ -52,18 +52,18 @@ impl Dialer {
         })
     }
 
-    /// New connections, also of channels that are there already, use other certificates from now on.
+    /// Replaces the certificates for all new connections, including reconnections of existing channels.
     ///
     /// # Errors
-    /// A certificate or the key is not usable; then nothing changes.
+    /// Fails if a certificate or the key is invalid. The previous certificates then stay in use.
     pub(crate) fn renew(&self, tls: &TlsConfig) -> Result<(), ConfigError> {
         let renewed = Arc::new(Credentials::parse(tls)?);
         *self.credentials.write() = renewed;
         Ok(())
     }
 
-    /// A channel that connects at its first use, and again after it broke.
-    /// `node`: region and name, where they are known.
+    /// Returns a channel that connects on first use and reconnects after a failure. If `node` is set, the
+    /// server's certificate must have that region and name.
     pub(crate) fn channel(&self, address: &str, node: Option<(String, String)>) -> Channel {
         let target = self.address_overrides.get(address).map_or(address, String::as_str).to_owned();
         let expected = Expected { cluster_id: self.cluster_id.clone(), node };
@@ -71,6 +71,7 @@ impl Dialer {
         let credentials = self.credentials.clone();
         endpoint().connect_with_connector_lazy(service_fn(move |_: Uri| {
             let (connector, target) = (connector.clone(), target.clone());
+            // Read the credentials for each connection, so that a reconnection uses reloaded certificates.
             let tls = credentials.read().towards(expected.clone());
             async move {
                 let tls = TlsConnector::from(Arc::new(tls.map_err(io::Error::other)?));
@@ -89,7 +90,7 @@ async fn connect(connector: &dyn Connector, tls: &TlsConnector, target: &str) ->
 }
 
 fn endpoint() -> Endpoint {
-    // It only names the authority of requests; the connector dials, and TLS is its business.
+    // This URL only sets the authority of requests. The custom connector dials the real address and adds TLS.
     Endpoint::from_static("http://node.sojourn.internal")
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -99,7 +100,8 @@ fn endpoint() -> Endpoint {
         .keep_alive_while_idle(true)
 }
 
-/// Sent to the node as a hint only; who it is, its certificate's URI says.
+/// Returns the TLS server name (SNI) for `target`. It is only a hint, because a node is identified by the URI
+/// in its certificate.
 fn server_name(target: &str) -> ServerName<'static> {
     let host = sojourn_net::split_address(target).map_or(target, |(host, _)| host);
     ServerName::try_from(host.to_owned())

@@ -1,4 +1,4 @@
-//! Byte streams, below TLS.
+//! The pluggable byte stream below the TLS layer, and its default TCP implementation.
 
 use std::io;
 

@@ -1,22 +1,23 @@
-//! Which node a certificate names: one URI, `sojourn://<cluster_id>/node/<region>/<name>`.
+//! Checks the identity in a node's certificate, which is one URI of the form
+//! `sojourn://<cluster_id>/node/<region>/<name>`.
 
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-/// Whom a client means to reach.
+/// The identity that a node's certificate must have for the client to accept the connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Expected {
     /// The cluster that the node must belong to.
     pub(crate) cluster_id: String,
-    /// Region and name, where the layout tells them; else any node of the cluster.
+    /// The node's region and name from the layout, or `None` to accept any node in the cluster.
     pub(crate) node: Option<(String, String)>,
 }
 
 impl Expected {
-    /// Whether the certificate names whom we mean.
+    /// Checks that a DER-encoded certificate has the expected identity.
     ///
     /// # Errors
-    /// Says whom it names instead.
+    /// Returns a message that describes the mismatch, or why the certificate is malformed.
     pub(super) fn check(&self, certificate: &[u8]) -> Result<(), String> {
         let uris = uri_names(certificate)?;
         let [uri] = uris.as_slice() else {

@@ -1,4 +1,4 @@
-//! Connections to nodes: bytes, TLS above them, gRPC above that.
+//! Connections to nodes, in three layers: a byte stream, TLS and gRPC.
 
 mod channel;
 mod connector;

@@ -1,5 +1,5 @@
-//! TLS 1.3 with a certificate on both sides. A node is known by the URI in its
-//! certificate, not by a host name, so addresses may change freely.
+//! Mutual TLS 1.3. A node is identified by the URI in its certificate instead of a host name, so its address
+//! can change freely.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use sojourn_files::pem::{self, PemError};
 use super::identity::Expected;
 use crate::config::{ConfigError, TlsConfig};
 
-/// The client's side of every handshake, parsed once.
+/// The client's trusted CAs, certificate and key, parsed once for all handshakes.
 #[derive(Debug)]
 pub(crate) struct Credentials {
     roots: RootCertStore,
@@ -24,10 +24,10 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// Parses the PEM texts.
+    /// Parses the PEM-encoded certificates and key.
     ///
     /// # Errors
-    /// Names the text that is not usable; never shows it.
+    /// Fails if any of them is invalid. The error names the field, but never includes its content.
     pub(crate) fn parse(tls: &TlsConfig) -> Result<Self, ConfigError> {
         let mut roots = RootCertStore::empty();
         for authority in certificates("tls.ca_pem", &tls.ca_pem)? {
@@ -42,10 +42,10 @@ impl Credentials {
         Ok(Self { roots, own: Arc::new(own.into()), provider })
     }
 
-    /// How to shake hands with one node.
+    /// Builds the TLS configuration for a connection to the node with the `expected` identity.
     ///
     /// # Errors
-    /// Never by this provider, which speaks TLS 1.3.
+    /// Fails only if the crypto provider lacks TLS 1.3, which the `ring` provider supports.
     pub(crate) fn towards(&self, expected: Expected) -> Result<rustls::ClientConfig, rustls::Error> {
         let verifier = NodeVerifier { roots: self.roots.clone(), provider: self.provider.clone(), expected };
         let mut config = rustls::ClientConfig::builder_with_provider(self.provider.clone())
@@ -66,8 +66,8 @@ fn invalid(field: &'static str, problem: impl ToString) -> ConfigError {
     ConfigError::Invalid { field, problem: problem.to_string() }
 }
 
-/// Checks the chain as usual and the URI name in place of a host name. Both
-/// happen inside the handshake, before the client sends anything else.
+/// Verifies a node's certificate chain, and checks its URI instead of a host name. Both checks run during the
+/// handshake, before the client sends any request.
 #[derive(Debug)]
 struct NodeVerifier {
     roots: RootCertStore,

@@ -1,4 +1,4 @@
-//! What to follow.
+//! The request builder for a change feed subscription.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::IntoFuture;
@@ -85,7 +85,7 @@ impl<'c> WatchCall<'c> {
         if all.is_empty() {
             return Err(Error::unavailable("the layout has no partitions yet"));
         }
-        // What ends sessions through their principal is told there.
+        // Also watch the global partition, which carries revocations by principal or namespace.
         all.insert(inner.partition_count());
         let given: BTreeMap<_, _> = self
             .cursor

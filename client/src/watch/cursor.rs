@@ -1,4 +1,4 @@
-//! Where a feed stands, to be kept over a restart.
+//! A serializable change feed position, for resuming after a restart.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +10,7 @@ use thiserror::Error;
 
 const VERSION: u8 = 1;
 
-/// Longest cursor that is read, in bytes.
+/// The maximum size of a serialized cursor that is accepted, in bytes.
 const CURSOR_BYTES_MAX: usize = 64 << 20;
 
 /// A position in the change feed, covering all watched partitions. It is opaque, is not a secret, and is
@@ -43,7 +43,7 @@ impl WatchCursor {
         };
         let cursors = self.partitions.iter().map(cursor).collect();
         let mut bytes = vec![VERSION];
-        // It fails only for want of room, of which a vector has enough.
+        // Encoding fails only if the buffer is full, and a `Vec` grows as needed.
         let _ = pb::WatchEvents { cursors, events: Vec::new() }.encode(&mut bytes);
         bytes.into()
     }

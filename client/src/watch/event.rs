@@ -1,4 +1,4 @@
-//! What a feed tells.
+//! Change feed events, and their conversion from protobuf messages.
 
 use std::fmt;
 
@@ -127,7 +127,7 @@ pub struct SetChange {
 }
 
 impl WatchEvent {
-    /// None for a kind of event that this version does not know.
+    /// Converts a protobuf event. Returns `None` for a kind of event that this version does not know.
     pub(super) fn from_wire(event: pb::WatchEvent) -> Option<Self> {
         let kind = kind(event.event?);
         let given = |text: String| Some(text).filter(|text| !text.is_empty());
@@ -196,7 +196,7 @@ impl fmt::Debug for WatchEvent {
 
 impl fmt::Debug for Changed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Names and values are the user's: only their numbers may reach a log.
+        // Names and values may be sensitive, so only their counts may appear in logs.
         f.debug_struct("Changed")
             .field("attributes", &self.attributes.len())
             .field("counters", &self.counters.len())

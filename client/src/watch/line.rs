@@ -1,4 +1,4 @@
-//! The feed of one node.
+//! The change feed stream from one node.
 
 use futures::stream::{BoxStream, Stream, StreamExt};
 use sojourn_proto::feed::v1 as pb;
@@ -8,22 +8,22 @@ use tonic::transport::Channel;
 
 use crate::error::{Error, from_unary};
 
-/// What comes over it.
+/// An item from one node's change feed stream.
 pub(super) enum Line {
-    /// Some events.
+    /// The node sent a batch of events and cursors.
     Message {
-        /// The node's name.
+        /// The node's label, `region/name`.
         node: String,
-        /// As it came.
+        /// The message as it was received.
         message: pb::WatchEvents,
     },
-    /// It is over.
+    /// The stream failed or was closed. This is its last item.
     Broken {
-        /// The node's name.
+        /// The node's label, `region/name`.
         node: String,
-        /// What it followed.
+        /// The partitions that the stream covered.
         partitions: Vec<u32>,
-        /// Why.
+        /// The cause of the failure.
         error: Error,
     },
 }
@@ -34,7 +34,8 @@ enum State {
     Over,
 }
 
-/// Opens the feed when it is first polled; it ends after [`Line::Broken`].
+/// Returns a stream that subscribes to a node's change feed when it is first polled. The stream ends after
+/// [`Line::Broken`].
 pub(super) fn line(
     node: String,
     client: FeedServiceClient<Channel>,

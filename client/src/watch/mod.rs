@@ -1,4 +1,4 @@
-//! Following sessions: one feed out of those of several nodes.
+//! The change feed subscription, which merges the streams of several nodes.
 
 mod call;
 mod cursor;
@@ -25,7 +25,7 @@ use crate::error::Error;
 use crate::next_node::is_refusal;
 use crate::runtime;
 
-/// The longest pause before the feed of a partition is asked for again, in milliseconds.
+/// The maximum backoff before resubscribing to a partition, in milliseconds.
 const PAUSE_MS_MAX: u32 = 2_000;
 
 /// A subscription to the change feed, created by [`Client::watch`](crate::Client::watch). Drop it to
@@ -37,19 +37,20 @@ const PAUSE_MS_MAX: u32 = 2_000;
 pub struct Watch {
     inner: Arc<Inner>,
     request: pb::WatchRequest,
-    /// Partitions that are followed.
+    /// All partitions that this subscription covers.
     all: BTreeSet<u32>,
-    /// The newest cursor read of each; what is in `ready` lies before it.
+    /// The latest cursor received for each partition, where a new stream resumes. It is past the events in
+    /// `buffered_messages`.
     read: BTreeMap<u32, Bytes>,
-    /// The newest cursor given out of each.
+    /// The latest cursor for each partition whose events have been returned to the caller.
     given: BTreeMap<u32, Bytes>,
-    /// Partitions whose first cursor has come.
+    /// The partitions for which a node has sent a first cursor.
     begun: BTreeSet<u32>,
     lines: SelectAll<BoxStream<'static, Line>>,
-    /// Partitions that no line follows, and when they are asked for again.
+    /// The partitions that have no open stream. They are resubscribed at `retry_at`.
     idle: BTreeSet<u32>,
     retry_at: Instant,
-    /// Nodes whose feed broke, with how often since they last told something.
+    /// The number of stream failures per node label, since that node last sent a message.
     broken: BTreeMap<String, u32>,
     ready: VecDeque<pb::WatchEvents>,
     has_ended: bool,
@@ -98,7 +99,7 @@ impl Watch {
         })
     }
 
-    /// Waits until every partition is followed.
+    /// Waits until a node has confirmed the subscription for every partition.
     async fn begin(&mut self) -> Result<(), Error> {
         while !self.begun.is_superset(&self.all) {
             self.step().await?;
@@ -106,7 +107,7 @@ impl Watch {
         Ok(())
     }
 
-    /// Waits for one message, or for the time to ask again.
+    /// Opens any streams that are due, and then waits for one stream event or for `retry_at`.
     async fn step(&mut self) -> Result<(), Error> {
         if !self.idle.is_empty() && runtime::now() >= self.retry_at {
             self.plan();
@@ -128,7 +129,8 @@ impl Watch {
                 self.ready.push_back(message);
                 Ok(())
             }
-            // A feed goes on for as long as it is wanted, so no other error of a node ends it.
+            // Only a permanent rejection ends the feed. After any other error, the client resubscribes
+            // indefinitely.
             Line::Broken { error, .. } if is_refusal(&error) => Err(error),
             Line::Broken { node, partitions, error } => {
                 tracing::debug!(%error, node, partitions = partitions.len(), "feed failed; reconnecting");

@@ -1,4 +1,4 @@
-//! Which node is asked for which partitions.
+//! Assigns the watched partitions to nodes, and opens their change feed streams.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use super::Watch;
 use super::line::line;
 
 impl Watch {
-    /// Opens feeds for all partitions that none follows, by the layout of the moment.
+    /// Opens one stream per node for all partitions that have no stream, using the current layout.
     pub(super) fn plan(&mut self) {
         let mut by_node: BTreeMap<usize, Vec<u32>> = BTreeMap::new();
         for partition in &self.idle {
@@ -23,18 +23,21 @@ impl Watch {
             self.lines.push(line(name, client, request));
         }
         if !self.idle.is_empty() {
-            // The layout names nobody for them: another one will.
+            // The layout has no replica for these partitions. Retry later, when a new layout may have one.
             self.retry_at =
                 crate::runtime::now() + std::time::Duration::from_millis(super::PAUSE_MS_MAX.into());
         }
     }
 
-    /// The partition whose holder is asked. Of one session, what happens through its
-    /// principal is told by a node that holds the session: it knows whose it is.
+    /// Returns the partition whose replicas should serve the feed for `partition`.
+    ///
+    /// When watching a single session, a replica of that session also serves the global partition. Such a
+    /// node knows the session's principal, so it can report logouts that affect the session.
     fn asked_as(&self, partition: u32) -> u32 {
         if self.request.session_id.is_empty() {
             return partition;
         }
+        // The global partition has the highest number, so the first partition is the session's.
         self.all.first().copied().unwrap_or(partition)
     }
 

@@ -1,5 +1,5 @@
-//! Writes that go on when the browser is gone. A server then drops the request's future, and
-//! with it whatever that waits for: a logout would be given up half-way.
+//! Runs session writes in background tasks, so that they complete after the browser disconnects. The server
+//! drops a request's future on disconnect, which would otherwise cancel a logout halfway.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -12,13 +12,15 @@ use super::error::WebError;
 use crate::error::Error;
 use crate::runtime;
 
-/// Writes at a time; one beyond that is made all the same, but ends with its request.
+/// The maximum number of concurrent background writes. Further writes run inline, and are canceled with their
+/// request.
 const WRITES_MAX: u32 = 4_096;
 
-/// How long a write may go on once its request is gone. Calls to nodes have time-outs of their own.
+/// How long a write may continue after its request was canceled. Requests to nodes also have their own
+/// timeouts.
 const ALONE_MAX: Duration = Duration::from_secs(30);
 
-/// The writes under way; clones share them.
+/// Runs and tracks a bounded number of background writes. Clones share the same limit.
 #[derive(Clone)]
 pub(super) struct Background {
     room: Arc<Semaphore>,
@@ -34,7 +36,7 @@ impl Background {
         Self { room: Arc::new(Semaphore::new(writes_max as usize)), writes_max }
     }
 
-    /// Makes a write in a task of its own, and waits for it.
+    /// Runs a write in its own task and waits for the result. The write continues if this future is dropped.
     pub(super) async fn run(
         &self,
         write: impl Future<Output = Result<(), WebError>> + Send + 'static,
@@ -57,14 +59,15 @@ impl Background {
         outcome.await.unwrap_or_else(|_| Err(Error::unavailable("the write was aborted").into()))
     }
 
-    /// Waits until no write is under way.
+    /// Waits until no background write is in flight.
     pub(super) async fn finished(&self) {
-        // An error would say that the semaphore is closed, which nobody does.
+        // Each write holds a permit, so acquiring all permits waits for all writes. It cannot fail, because
+        // the semaphore is never closed.
         drop(self.room.acquire_many(self.writes_max).await);
     }
 }
 
-/// Until whoever asked for a write has been gone for too long.
+/// Completes `DETACHED_WRITE_TIMEOUT` after the request stops waiting for the write's result.
 async fn left_alone<T>(asker: &mut oneshot::Sender<T>) {
     asker.closed().await;
     tokio::time::sleep(ALONE_MAX).await;
@@ -77,7 +80,8 @@ mod tests {
 
     use super::*;
 
-    /// A write that waits for `go`, asked for by a request that is gone.
+    /// Starts a write that waits for `release`, and cancels its request. The write holds a clone of the
+    /// returned `Arc` until it ends.
     async fn abandoned(background: &Background, go: &Arc<Notify>) -> Arc<()> {
         let (kept, go) = (Arc::new(()), Arc::clone(go));
         let held = Arc::clone(&kept);

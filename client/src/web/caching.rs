@@ -1,9 +1,9 @@
-//! What caches between the application and its users may keep (RFC 9111).
+//! Keeps responses that depend on the session out of shared HTTP caches (RFC 9111).
 
 use http::header::{CACHE_CONTROL, HeaderMap, HeaderName, HeaderValue, VARY};
 
-/// Fields by which some shared caches go rather than by `Cache-Control`: that of RFC 9213, and
-/// those of single products.
+/// Headers that some shared caches obey instead of `Cache-Control`: `CDN-Cache-Control` (RFC 9213) and its
+/// vendor-specific equivalents.
 const OVERRULING: [&str; 7] = [
     "cdn-cache-control",
     "cloudflare-cdn-cache-control",
@@ -14,9 +14,8 @@ const OVERRULING: [&str; 7] = [
     "x-accel-expires",
 ];
 
-/// Keeps a response that was made for one user out of shared caches, and tells all caches that
-/// it depends on the cookie. What else the handler said of caching stays; if it said
-/// nothing, `otherwise` holds.
+/// Marks a response as private to one user, and adds `Vary: Cookie`. The handler's other caching directives
+/// are kept. If the handler set none, `Cache-Control` is set to `default_directive`.
 pub(super) fn keep_private(headers: &mut HeaderMap, otherwise: &'static str) {
     for name in OVERRULING {
         headers.remove(name);
@@ -26,7 +25,7 @@ pub(super) fn keep_private(headers: &mut HeaderMap, otherwise: &'static str) {
         headers.insert(CACHE_CONTROL, HeaderValue::from_static(otherwise));
     } else {
         kept.retain(|directive| !allows_sharing(directive));
-        // First, so that no quotation mark that the handler left open hides it.
+        // Put `private` first, so that an unclosed quote in the handler's directives cannot hide it.
         kept.insert(0, b"private".to_vec());
         set(headers, CACHE_CONTROL, &kept);
     }
@@ -38,21 +37,23 @@ pub(super) fn keep_private(headers: &mut HeaderMap, otherwise: &'static str) {
     }
 }
 
-/// Whether a directive lets a shared cache store something. `private` with names of fields does:
-/// all but these. `must-revalidate` does only without `private`, and `no-store` does not forbid
-/// it beside `must-understand`.
+/// Returns true if a directive can let a shared cache store the response.
+///
+/// This includes `private`, because with a list of field names it protects only those fields.
+/// `must-revalidate` allows sharing only without `private`. `no-store` is no substitute for `private`,
+/// because `must-understand` overrides it.
 fn allows_sharing(directive: &[u8]) -> bool {
     let name = directive.split(|byte| *byte == b'=').next().unwrap_or_default().trim_ascii();
     ["public", "s-maxage", "private"].iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()))
 }
 
-/// The members of a list, from however many lines.
+/// Returns the elements of a comma-separated header, across all of its lines.
 fn members(headers: &HeaderMap, name: &HeaderName) -> Vec<Vec<u8>> {
     let lines = headers.get_all(name).into_iter().flat_map(|line| split(line.as_bytes()));
     lines.map(<[u8]>::trim_ascii).filter(|member| !member.is_empty()).map(<[u8]>::to_vec).collect()
 }
 
-/// Splits at commas outside of quotation marks.
+/// Splits a header line at the commas outside of quoted strings.
 fn split(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     let (mut is_quoted, mut is_escaped) = (false, false);
     line.split(move |byte| {
@@ -68,7 +69,7 @@ fn split(line: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 fn set(headers: &mut HeaderMap, name: HeaderName, members: &[Vec<u8>]) {
-    // Parts of valid values make a valid one.
+    // This cannot fail, because joining parts of valid header values gives a valid value.
     if let Ok(value) = HeaderValue::from_bytes(&members.join(&b", "[..])) {
         headers.insert(name, value);
     }

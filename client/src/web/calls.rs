@@ -1,4 +1,4 @@
-//! The calls to nodes that a web session is made of.
+//! The requests that the web layer sends to nodes to load, save, rotate and revoke sessions.
 
 use super::background::Background;
 use super::config::{SessionConfig, WriteLevel};
@@ -8,35 +8,36 @@ use crate::client::Client;
 use crate::error::Error;
 use crate::model::{CausalToken, Changes, Created, Read, Rotated, Updated};
 
-/// Why the session was revoked in which another principal has logged in.
+/// The revocation reason for a session in which a different principal has logged in.
 const REPLACED: &str = "replaced";
-/// Why a session that nobody was told of was revoked.
+/// The revocation reason for a new session whose ID was never sent to the browser.
 const UNUSED: &str = "unused";
 const LOGOUT: &str = "logout";
 
-/// A request that comes with a session's id so long after its end set out after it, too.
+/// How long after a session ends a request might still have been sent before that end, in milliseconds.
 const LATE_REQUEST_MS: u64 = 60_000;
 
-/// What there is of a session that a cookie names.
+/// The result of looking up the session that a cookie names.
 pub(super) enum Found {
     Live(Box<Read>),
     Over(End),
 }
 
-/// How a session, or its id, came to its end. Of several the last one here counts.
+/// Why a cookie's session ID is not valid. If a request has several cookies, the variant listed last takes
+/// precedence.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum End {
-    /// Unknown or expired.
+    /// The session is unknown or has expired.
     Unknown,
-    /// Revoked, or under another id.
+    /// The session was revoked, or its ID was rotated, before the request was sent.
     Ended,
-    /// The same, and perhaps since the request set out.
+    /// The session was revoked or its ID was rotated recently, possibly after the request was sent.
     EndedLately,
-    /// Its id was replaced a moment ago, and the new one may not have reached the browser.
+    /// The ID was just replaced, and the new ID may not have reached the browser yet.
     Superseded,
 }
 
-/// A call at a level; what is none is left to the namespace's policy.
+/// Applies a `WriteLevel` to a request builder. Fields that are `None` follow the namespace's policy.
 macro_rules! at_level {
     ($call:expr, $level:expr) => {{
         let (mut call, level): (_, WriteLevel) = ($call, $level);
@@ -50,7 +51,7 @@ macro_rules! at_level {
     }};
 }
 
-/// A client and how sessions are to be kept with it.
+/// Performs the web layer's session operations, using one client and one `SessionConfig`.
 #[derive(Clone)]
 pub(super) struct Calls {
     pub(super) client: Client,
@@ -59,16 +60,18 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    /// Reads what a cookie names. If what its token names does not arrive in
-    /// time, what the region has is good enough; but a session that it has never
-    /// heard of may be one that is still on its way, so that is an error.
+    /// Reads the session that a cookie names.
+    ///
+    /// If the writes that the cookie's causal token covers do not arrive in time, uses the state that the
+    /// region has. If the region does not have the session at all, returns an error, because the session may
+    /// still be replicating.
     pub(super) async fn find(&self, content: &Content) -> Result<Found, Error> {
         let get = || self.client.get(&self.config.namespace, &content.id);
         if content.token.as_bytes().is_empty() {
             return self.found(get().await);
         }
         match get().after(&content.token).timeout_ms(self.config.token_wait_ms).await {
-            // The token is not one of this cluster.
+            // The causal token is not from this cluster, so read without it.
             Err(Error::InvalidArgument(_)) => self.found(get().await),
             Err(late) if may_come_late(&late) => match get().await {
                 Err(Error::NotFound) => Err(late),
@@ -91,7 +94,7 @@ impl Calls {
         }
     }
 
-    /// Whether the id was replaced so short a time ago that the new one may not have
+    /// Returns true if `error` shows that the ID was replaced so recently that the new ID may not have
     /// reached the browser.
     pub(super) fn is_superseded(&self, error: &Error) -> bool {
         let is_replaced = match error {
@@ -104,18 +107,18 @@ impl Calls {
         is_replaced && self.ended_ago_ms(error).is_some_and(|ago_ms| ago_ms < grace_ms)
     }
 
-    /// How long ago a session or its id came to an end, as the node tells it that judged it;
-    /// none if it does not tell when.
+    /// Returns how many milliseconds ago the session was revoked or its ID rotated, by the responding node's
+    /// clock. Returns `None` if the error has no timestamp.
     fn ended_ago_ms(&self, error: &Error) -> Option<u64> {
         let metadata = &error.details()?.metadata;
         let told = |name: &str| metadata.get(name)?.parse::<u64>().ok();
         let ended_at_ms = told("rotated_at_ms").or_else(|| told("revoked_at_ms"))?;
-        // A node of an earlier release does not tell its time.
+        // Nodes of earlier releases do not report their current time.
         let now_ms = told("answered_at_ms").unwrap_or_else(|| self.client.nodes_clock().now_ms());
         Some(now_ms.saturating_sub(ended_at_ms))
     }
 
-    /// Makes a session; the node mints its id.
+    /// Creates a session with a node-generated ID and the configured timeouts.
     pub(super) async fn create(&self, changes: Changes, level: WriteLevel) -> Result<Live, Error> {
         let call = at_level!(self.client.create(&self.config.namespace).changes(changes), level);
         let call = match self.config.idle_timeout_ms {
@@ -130,21 +133,22 @@ impl Calls {
         Ok(Live { id, token, session, id_replaced: false })
     }
 
-    /// Changes a session that this request has read, wherever it was read: the
-    /// token keeps a replica that has not heard of it from saying that it is unknown.
+    /// Updates and touches a session that this request has read. The causal token makes a replica that has
+    /// not received the session wait for it, instead of reporting it as unknown.
     pub(super) async fn update(&self, content: &Content, changes: Changes) -> Result<CausalToken, Error> {
         let call = self.client.update(&self.config.namespace, &content.id, changes).touch();
         let Updated { token, .. } = at_level!(call.after(&content.token), self.config.save).await?;
         Ok(token)
     }
 
-    /// Keeps a session alive, or gives up soon: the next request tries again.
+    /// Extends a session's idle timeout. Gives up after `token_wait_ms`, because the next request will try
+    /// again.
     pub(super) async fn touch(&self, content: &Content) -> Result<(), Error> {
         let call = self.client.touch(&self.config.namespace, &content.id).after(&content.token);
         call.timeout_ms(self.config.token_wait_ms).await.map(drop)
     }
 
-    /// Ends a session as a logout does; one that has ended already is no error.
+    /// Revokes a session at logout. Succeeds if the session has already ended.
     pub(super) async fn log_out(&self, content: &Content) -> Result<(), Error> {
         match self.revoke(content, LOGOUT).await {
             Err(Error::NotFound | Error::Revoked(_)) => Ok(()),
@@ -152,8 +156,8 @@ impl Calls {
         }
     }
 
-    /// Ends another session that the browser shows. One that cannot be read now was not what
-    /// the user saw either.
+    /// Revokes the session of an additional cookie, if that session is live. An unreadable session is
+    /// skipped, because the user was not using it either.
     pub(super) async fn log_out_if_live(&self, content: &Content) -> Result<(), Error> {
         match self.find(content).await {
             Ok(Found::Live(_)) => self.log_out(content).await,
@@ -161,31 +165,32 @@ impl Calls {
         }
     }
 
-    /// Gives a session another id, and changes it, as one: a log-in, after which the old id is dead.
+    /// Rotates a session's ID and applies a login in one atomic write. The old ID becomes invalid
+    /// immediately.
     pub(super) async fn rotate_at_login(&self, old: &Content, changes: Changes) -> Result<Rotated, Error> {
         let call = self.client.rotate(&self.config.namespace, &old.id).changes(changes).touch();
         at_level!(call.after(&old.token), self.config.login).return_session().await
     }
 
-    /// Gives a session another id, and changes it, as one; requests with the old id are served
-    /// until its grace ends.
+    /// Rotates a session's ID and applies changes in one atomic write. The old ID stays valid for the grace
+    /// period.
     pub(super) async fn rotate(&self, old: &Content, changes: Changes) -> Result<Rotated, Error> {
         let call = self.client.rotate(&self.config.namespace, &old.id).changes(changes).touch();
         at_level!(call.after(&old.token), self.config.save).grace_ms(self.config.rotation_grace_ms).await
     }
 
-    /// Makes a session and ends one of another principal. The new id is told only
-    /// when the old session is over: its end is written, or was before.
+    /// Creates a session for a login, and revokes `old`, the session of the previous principal, if there is
+    /// one. Returns the new session only once `old` has ended.
     pub(super) async fn replace(&self, old: Option<&Content>, changes: Changes) -> Result<Live, Error> {
         let new = self.create(changes, self.config.login).await?;
         let Some(old) = old else { return Ok(new) };
         match self.revoke(old, REPLACED).await {
-            // Applied by some replica, and final from there on.
+            // A partial success is enough, because a revocation is permanent once any replica has applied it.
             Ok(()) | Err(Error::Partial(_)) => Ok(new),
             Err(error) if error.is_gone() => Ok(new),
             Err(error) => {
                 let unused = Content { id: new.id, token: new.token };
-                // If this fails, too, the session expires without anybody having seen its id.
+                // If this also fails, the session simply expires. Its ID was never sent to the browser.
                 let _ = self.revoke(&unused, UNUSED).await;
                 Err(error)
             }
@@ -198,7 +203,7 @@ impl Calls {
     }
 }
 
-/// Whether a read that waited for nothing might do better.
+/// Returns true if a read that failed with a causal token might succeed without waiting for that token.
 fn may_come_late(error: &Error) -> bool {
     matches!(error, Error::NotYet(_) | Error::DeadlineExceeded) || error.is_retryable()
 }

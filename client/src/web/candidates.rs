@@ -1,5 +1,5 @@
-//! Which of several cookies of one name is the request's. Browsers send those of other
-//! domains and paths too, and do not say whose they are.
+//! Selects the request's session among several cookies with the same name. Browsers also send cookies that
+//! were set for other domains and paths, without indicating their origin.
 
 use super::calls::{Calls, End, Found};
 use super::cookie::{Content, Shown};
@@ -7,25 +7,25 @@ use super::state::Live;
 use crate::error::Error;
 use crate::model::Read;
 
-/// What the cookies of a request come to.
+/// The result of looking up all session cookies in a request.
 pub(super) enum Chosen {
     Live {
         live: Box<Live>,
-        /// An older key made its cookie.
+        /// True if the cookie was signed or encrypted with an older key.
         outdated: bool,
-        /// Those whose sessions may be live as well.
+        /// The request's other cookies whose sessions may also be live.
         others: Vec<Content>,
     },
-    /// None of the sessions is live.
+    /// None of the cookies names a live session.
     Over(End),
 }
 
 impl Calls {
-    /// The first cookie whose session is live. One that cannot be read now neither hides it,
-    /// nor is it taken for dead.
+    /// Selects the first cookie whose session is live. A session that cannot be read is skipped, but is not
+    /// assumed to have ended.
     ///
     /// # Errors
-    /// No session is known to be live, and one of them cannot be read now.
+    /// Fails if no session is known to be live and at least one could not be read.
     pub(super) async fn choose(&self, shown: Vec<Shown>) -> Result<Chosen, Error> {
         let (mut end, mut failure, mut others) = (End::Unknown, None, Vec::new());
         let mut shown = shown.into_iter();

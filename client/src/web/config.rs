@@ -1,4 +1,4 @@
-//! How web sessions are kept.
+//! The configuration of the session layer.
 
 use super::cookie::CookieConfig;
 use crate::config::{ConfigError, check};

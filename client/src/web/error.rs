@@ -1,4 +1,4 @@
-//! Why a web session could not be used, and what to answer then.
+//! Web session errors, and the HTTP responses that they map to.
 
 use axum_core::response::{IntoResponse, Response};
 use http::StatusCode;

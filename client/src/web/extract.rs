@@ -1,4 +1,4 @@
-//! A handler's argument in axum.
+//! The axum extractor for `WebSession`.
 
 use axum_core::extract::FromRequestParts;
 use http::StatusCode;

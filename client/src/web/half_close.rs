@@ -1,5 +1,5 @@
-//! Connections whose browser has gone, for axum's server. It drops a request as soon as it sees the
-//! end of the connection, which may be before it has called the application.
+//! Delays reporting a browser's disconnect to axum's server. The server drops a request as soon as it sees
+//! the connection close, possibly before it has called the application.
 
 use std::io;
 use std::pin::Pin;
@@ -10,7 +10,7 @@ use axum::serve::Listener;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-/// How long a request goes on once its browser has gone.
+/// The maximum time for which a disconnect is hidden from the server while a request is in progress.
 const HELD_MAX: Duration = Duration::from_secs(10);
 
 /// A listener for [`axum::serve`](axum::serve()) that lets a handler finish, for up to 10 seconds, after the
@@ -61,12 +61,12 @@ impl<L: Listener> Listener for HalfCloseListener<L> {
 #[derive(Debug)]
 pub struct HalfCloseStream<I> {
     io: I,
-    /// Something was read since the last write: a request is under way.
+    /// True if data was read since the last write, which means that a request is awaiting its response.
     is_asked: bool,
     end: Option<End>,
 }
 
-/// The end of a connection, which is not told yet.
+/// An EOF or read error that has not been reported to the server yet.
 #[derive(Debug)]
 struct End {
     read: io::Result<()>,
@@ -84,6 +84,8 @@ impl<I: AsyncRead + Unpin> AsyncRead for HalfCloseStream<I> {
                 this.is_asked = true;
                 return Poll::Ready(read);
             }
+            // The read returned EOF or an error. Hold it back until the response is written or the timer
+            // fires.
             let told_at = Box::pin(tokio::time::sleep(HELD_MAX));
             this.end = Some(End { read, told_at, reader: cx.waker().clone() });
         }
@@ -100,7 +102,8 @@ impl<I: AsyncRead + Unpin> AsyncRead for HalfCloseStream<I> {
 }
 
 impl<I> HalfCloseStream<I> {
-    /// The request is being answered: the end of the connection may be told.
+    /// Marks the pending request as answered once a write completes, and wakes the reader to report any
+    /// deferred disconnect. Returns `written` unchanged.
     fn answered(&mut self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         if written.is_ready() {
             self.is_asked = false;

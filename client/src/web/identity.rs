@@ -1,4 +1,4 @@
-//! Log-ins and logouts, which are made at once.
+//! Logins and logouts, which are written immediately instead of when the handler returns.
 
 use super::error::{NotSaved, WebError};
 use super::shared::Shared;
@@ -8,7 +8,8 @@ use crate::error::Error;
 use crate::model::{Auth, Rotated};
 
 impl Shared {
-    /// See [`WebSession::log_in`](super::WebSession::log_in).
+    /// Logs a principal in and gives the session a new ID. Implements
+    /// [`WebSession::log_in`](super::WebSession::log_in).
     pub(super) async fn log_in(&self, auth: Auth, device: &str) -> Result<(), WebError> {
         let _turn = self.turn.lock().await;
         self.begin_write()?;
@@ -30,7 +31,7 @@ impl Shared {
         }
     }
 
-    /// Takes note that the answer depends on the session.
+    /// Marks the response as dependent on the session. Fails if the handler has already returned.
     fn begin_write(&self) -> Result<(), WebError> {
         let mut state = self.state();
         state.is_used = true;
@@ -52,14 +53,17 @@ impl Shared {
                 let session = session.ok_or_else(|| Error::protocol("the Rotate response has no session"))?;
                 Ok(Live { id, token, session, id_replaced: false })
             }
-            // Another request has taken the session: whoever proves himself gets one of his own.
+            // A concurrent request has already rotated the session. This request authenticated too, so it
+            // gets its own copy.
             Err(Error::Rotated(_) | Error::AlreadyRotated(_)) => self.calls.replace(None, *copy).await,
-            // It ended while the request ran: nothing of it lives on.
+            // Do not copy the session after any other error. If it ended during the request, its content must
+            // not survive.
             Err(error) => Err(error),
         }
     }
 
-    /// See [`WebSession::log_out`](super::WebSession::log_out).
+    /// Revokes the session and removes the cookie. Implements
+    /// [`WebSession::log_out`](super::WebSession::log_out).
     pub(super) async fn log_out(&self) -> Result<(), WebError> {
         let _turn = self.turn.lock().await;
         self.begin_write()?;
@@ -72,6 +76,8 @@ impl Shared {
             }
             Err(error) => {
                 state.not_saved = Some((NotSaved::NotLoggedOut, error.clone()));
+                // Remove the cookie even though the revocation failed. The exception is a superseded ID,
+                // where removal could delete the browser's new cookie.
                 if !matches!(error, WebError::Superseded) {
                     state.cookie = CookieChange::Remove;
                 }
@@ -92,7 +98,8 @@ impl Shared {
             Err(error) if self.calls.is_superseded(&error) => return Err(WebError::Superseded),
             outcome => outcome?,
         }
-        // The next request would come with these, and one of them might be logged in.
+        // Also revoke the sessions of the other cookies. The next request would send them, and one might be
+        // logged in.
         let others = std::mem::take(&mut self.state().others);
         for other in &others {
             self.calls.log_out_if_live(other).await?;

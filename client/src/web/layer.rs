@@ -1,4 +1,4 @@
-//! The middleware.
+//! The tower middleware that attaches a session to each request and saves it afterward.
 
 use std::fmt;
 use std::sync::Arc;
@@ -91,7 +91,7 @@ where
     }
 
     fn call(&mut self, mut request: Request<B>) -> Self::Future {
-        // The clone may not be ready; the one that was asked is.
+        // Use the service that `poll_ready` was called on, because a fresh clone may not be ready.
         let next = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, next);
         let shown = cookie::read(&self.calls.config.cookie, request.headers());
@@ -107,7 +107,7 @@ where
     }
 }
 
-/// So that no `Debug` of the headers shows them.
+/// Marks the request's `Cookie` headers as sensitive, so that `Debug` output does not show them.
 fn hide_cookies<B>(request: &mut Request<B>) {
     if let http::header::Entry::Occupied(mut cookies) = request.headers_mut().entry(COOKIE) {
         cookies.iter_mut().for_each(|cookie| cookie.set_sensitive(true));

@@ -1,4 +1,4 @@
-//! A login that is strong and recent enough, as a handler's argument.
+//! An axum extractor that requires a recent login at a minimum assurance level.
 
 use axum_core::extract::FromRequestParts;
 use axum_core::response::{IntoResponse, Response};

@@ -1,4 +1,4 @@
-//! What a response tells of its session: the cookie, and what was not kept.
+//! Applies the session's outcome to the HTTP response: the cookie, caching headers and save failures.
 
 use http::header::SET_COOKIE;
 use http::{Response, StatusCode};
@@ -9,7 +9,7 @@ use super::cookie::{removal, set};
 use super::error::{NotSaved, WebError};
 use super::state::{CookieChange, State};
 
-/// The response as it should be sent.
+/// Returns the final response. Reports a failed save, sets or removes the cookie, and adds caching headers.
 pub(super) fn complete<B: Default>(
     config: &SessionConfig,
     state: &State,
@@ -28,7 +28,8 @@ pub(super) fn complete<B: Default>(
     let is_for_all = state.is_for_all && state.not_saved.is_none();
     if let Some(cookie) = cookie {
         response.headers_mut().append(SET_COOKIE, cookie);
-        // Whatever the handler says: a shared cache would hand this user's session to others.
+        // Ignore `allow_shared_caching` here, because a shared cache would give this user's cookie to other
+        // users.
         keep_private(response.headers_mut(), "no-store");
     } else if state.is_used && !is_for_all {
         keep_private(response.headers_mut(), "private");
@@ -36,7 +37,8 @@ pub(super) fn complete<B: Default>(
     response
 }
 
-/// A response that claims what did not happen is not sent; one that is an error already is.
+/// Reports that session changes were not saved. Replaces a non-error response with an empty error response,
+/// unless `OnEnded::PassOn` applies. Always adds the cause to the response's extensions.
 fn refuse<B: Default>(
     on_ended: OnEnded,
     problem: NotSaved,

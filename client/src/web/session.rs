@@ -1,4 +1,4 @@
-//! What a handler sees.
+//! The session API that request handlers use.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,7 +13,7 @@ use super::shared::Shared;
 use super::typed;
 use crate::model::{Auth, Value};
 
-/// The longest name of a device that nodes take.
+/// The maximum length of a device name that nodes accept, in bytes.
 const DEVICE_BYTES_MAX: usize = 128;
 
 /// The session of one HTTP request, provided by [`SessionLayer`](super::SessionLayer). An axum handler takes
@@ -179,7 +179,7 @@ impl WebSession {
     /// Fails like [`WebSession::log_in`].
     pub async fn log_in_on_device(&self, auth: Auth, device: &str) -> Result<(), WebError> {
         let device = start_of(device, DEVICE_BYTES_MAX).to_owned();
-        // Whoever does not say when it was means now.
+        // An unset authentication time means that the user has just authenticated.
         let auth_time_ms = if auth.auth_time_ms == 0 { self.0.now_ms() } else { auth.auth_time_ms };
         let auth = Auth { auth_time_ms, ..auth };
         self.0.to_the_end(|shared| async move { shared.log_in(auth, &device).await }).await
@@ -230,7 +230,7 @@ impl WebSession {
     }
 }
 
-/// As much of a text as fits, in whole characters.
+/// Returns the longest prefix of `text` that fits in `bytes_max` bytes and ends at a character boundary.
 fn start_of(text: &str, bytes_max: usize) -> &str {
     let ends = text.char_indices().map(|(start, character)| start + character.len_utf8());
     let end = ends.take_while(|end| *end <= bytes_max).last().unwrap_or_default();

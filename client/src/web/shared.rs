@@ -1,4 +1,4 @@
-//! What the layer and the handlers of one request share.
+//! Loads and saves the session of one HTTP request.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use super::work::Work;
 use crate::error::Error;
 use crate::model::{Changes, Read, Rotated};
 
-/// One request's session.
+/// The session of one HTTP request, shared by the middleware and the handler.
 pub(super) struct Shared {
     pub(super) calls: Calls,
-    /// Held across calls to nodes, so that they come one after another.
+    /// Serializes this session's loads and writes. It is held across requests to nodes.
     pub(super) turn: tokio::sync::Mutex<()>,
     state: Mutex<State>,
 }
@@ -31,7 +31,7 @@ impl Shared {
         self.state.lock()
     }
 
-    /// Changes what is to be written.
+    /// Adds to the buffered changes. Fails if the handler has already returned.
     pub(super) fn change(&self, change: impl FnOnce(Changes) -> Changes) -> Result<(), WebError> {
         let mut state = self.state();
         if state.closed {
@@ -42,7 +42,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Makes a write to its end, also if the request is dropped meanwhile.
+    /// Runs a write in the background and waits for it, so that it completes even if the HTTP request is
+    /// canceled.
     pub(super) async fn to_the_end<W>(
         self: &Arc<Self>,
         write: impl FnOnce(Arc<Self>) -> W,
@@ -53,15 +54,16 @@ impl Shared {
         self.calls.background.run(write(Arc::clone(self))).await
     }
 
-    /// Reads the session unless that was done.
+    /// Loads the session if it is not loaded yet, and marks the response as dependent on it.
     pub(super) async fn load(&self) -> Result<(), WebError> {
         self.state().is_used = true;
         let _turn = self.turn.lock().await;
         self.load_now().await.map(drop)
     }
 
-    /// Whether the session turned out to have been ended, or its id to be dead, perhaps since
-    /// the request set out.
+    /// Loads the session if it is not loaded yet. The caller must hold `operation_lock`.
+    ///
+    /// Returns true if this load found that the session ended recently, possibly after the request was sent.
     pub(super) async fn load_now(&self) -> Result<bool, WebError> {
         let Some(shown) = self.state().named() else { return Ok(false) };
         let chosen = self.calls.choose(shown).await?;
@@ -84,20 +86,22 @@ impl Shared {
         Ok(false)
     }
 
-    /// Writes what the request changed so far.
+    /// Writes the changes that are buffered so far.
     pub(super) async fn save(&self) -> Result<(), WebError> {
         let _turn = self.turn.lock().await;
         self.save_now().await
     }
 
-    /// The nodes' time, in milliseconds since the Unix epoch.
+    /// Returns the cluster's current time, in milliseconds since the Unix epoch.
     pub(super) fn now_ms(&self) -> u64 {
         self.calls.client.nodes_clock().now_ms()
     }
 
-    /// The last thing that happens to a request's session.
+    /// Saves the session after the handler returns, and rejects any later changes. If `handler_failed` is
+    /// true, discards the buffered changes instead.
     pub(super) async fn finish(self: &Arc<Self>, failed: bool) {
         let now_ms = self.calls.client.nodes_clock().now_ms();
+        // With nothing to write, there is no need to spawn a background task.
         if failed || !self.state().has_work(&self.calls.config, now_ms) {
             return self.finish_now(failed).await;
         }
@@ -114,7 +118,7 @@ impl Shared {
         let _turn = self.turn.lock().await;
         let failed = failed || self.state().not_saved.is_some();
         if failed {
-            // As if the request had not been made.
+            // Discard the buffered changes, so that a failed request does not modify the session.
             drop(std::mem::take(&mut self.state().pending));
         } else if let Err(error) = self.save_now().await {
             tracing::warn!(%error, "failed to save session changes");
@@ -140,7 +144,8 @@ impl Shared {
 
     async fn write(&self) -> Result<(), WebError> {
         let changed = !self.state().pending.is_empty();
-        // Nobody knows whether that was before this request began or after.
+        // The session may have ended after this request was sent. Saving the changes to a new session could
+        // then undo a logout, so reject them.
         if changed && self.load_now().await? {
             return Err(WebError::Ended);
         }
@@ -172,6 +177,7 @@ impl Shared {
                     live.token = token;
                 }
                 let cookie = &self.calls.config.cookie;
+                // Reissue the cookie only if it carries a causal token or a `Max-Age` that needs refreshing.
                 if cookie.token_bytes_max > 0 || cookie.max_age_s.is_some() {
                     state.cookie = CookieChange::Set;
                 }
@@ -195,7 +201,8 @@ impl Shared {
                 state.cookie = CookieChange::Set;
                 Ok(())
             }
-            // Another request was faster: its response carries the new id.
+            // A concurrent request rotated the ID first, and its response carries the new ID. The old ID is
+            // still valid for a plain update.
             Err(Error::AlreadyRotated(_)) => {
                 if let Current::Live(live) = &mut self.state().current {
                     live.id_replaced = true;
@@ -204,6 +211,7 @@ impl Shared {
             }
             Err(error) if error.is_gone() => Err(self.lost(&error)),
             Err(error) if changes.is_empty() => {
+                // A routine rotation without changes loses no data, so it does not fail the request.
                 tracing::warn!(%error, "failed to rotate the session ID");
                 Ok(())
             }
@@ -211,8 +219,8 @@ impl Shared {
         }
     }
 
-    /// A write that gave the session an id and is made, but not as widely as was asked for:
-    /// the browser gets the id, since the one before may be dead.
+    /// Returns `outcome` unchanged, but first adopts the new session ID if the write was a partial success.
+    /// The browser needs that ID, because the old one may already be invalid.
     pub(super) async fn or_keep_new_id<T>(&self, outcome: Result<T, Error>) -> Result<T, Error> {
         if let Err(Error::Partial(partial)) = &outcome
             && let Some(id) = partial.new_id.clone()
@@ -226,7 +234,8 @@ impl Shared {
         outcome
     }
 
-    /// The session went while the request ran. It is not made anew: that would undo a logout.
+    /// Records that the session ended or was superseded during the request, and returns the matching error.
+    /// The session is not created again, because that would undo a logout.
     fn lost(&self, error: &Error) -> WebError {
         let mut state = self.state();
         if self.calls.is_superseded(error) {
@@ -237,7 +246,8 @@ impl Shared {
         WebError::Ended
     }
 
-    /// What the request read was right when it was read, so nothing here makes it fail.
+    /// Extends the session's idle timeout. A failure does not fail the request, because the session was valid
+    /// when the request read it.
     async fn touch(&self, content: Content) {
         match self.calls.touch(&content).await {
             Ok(()) => {

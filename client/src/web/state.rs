@@ -1,4 +1,4 @@
-//! What one request knows of its session and wants of it.
+//! The per-request session state: the loaded session, buffered changes and the pending cookie change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,36 +8,36 @@ use super::cookie::{Content, Shown};
 use super::error::{NotSaved, WebError};
 use crate::model::{CausalToken, Changes, Session, SessionId, Value};
 
-/// A session as this request last saw it.
+/// A live session, as this request last read or wrote it.
 pub(super) struct Live {
     pub(super) id: SessionId,
     pub(super) token: CausalToken,
     pub(super) session: Session,
-    /// The id is accepted only for a grace: its successor is on its way to the browser,
-    /// and this request must not get in its way.
+    /// True if the ID was rotated and is in its grace period. This request must then not overwrite the new
+    /// cookie that another response carries.
     pub(super) id_replaced: bool,
 }
 
 impl Live {
-    /// What a cookie says of it.
+    /// Returns the session ID and causal token to store in the cookie.
     pub(super) fn content(&self) -> Content {
         Content { id: self.id.clone(), token: self.token.clone() }
     }
 }
 
-/// Which session the request is about.
+/// The status of the request's session.
 pub(super) enum Current {
-    /// None: a new visitor.
+    /// The request has no valid session, so it is treated as a new visitor.
     Nobody,
-    /// Those that cookies name, at least one; nothing is known of them yet.
+    /// The request has at least one session cookie, which has not been looked up yet.
     Named(Vec<Shown>),
     Live(Box<Live>),
-    /// One that a log-in ended a moment ago: its successor's cookie is on its
-    /// way to the browser, and this request must not get in its way.
+    /// A login has just replaced the session ID. This request must not overwrite the new cookie that another
+    /// response carries.
     Superseded,
 }
 
-/// What the response does with the cookie.
+/// The change that the response makes to the session cookie.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CookieChange {
     Keep,
@@ -47,25 +47,26 @@ pub(super) enum CookieChange {
 
 pub(super) struct State {
     pub(super) current: Current,
-    /// Other cookies of the name whose sessions may be live. The browser keeps one cookie that this
-    /// application can remove, and that may be one of these.
+    /// Other cookies with the same name whose sessions may be live. The application can remove only the
+    /// cookie for its own domain and path, which may be one of these.
     pub(super) others: Vec<Content>,
-    /// What the request changed and has not written yet.
+    /// The buffered changes that have not been written yet.
     pub(super) pending: Changes,
     pub(super) cookie: CookieChange,
-    /// What was not kept, and why.
+    /// The failed write and its cause, if there was one.
     pub(super) not_saved: Option<(NotSaved, WebError)>,
-    /// The handler has looked at the session or changed it: what it answers may depend on it.
+    /// True if the handler has read or changed the session, so the response may depend on it.
     pub(super) is_used: bool,
-    /// The handler says that it answers everybody the same.
+    /// True if the handler has declared that the response is the same for every user.
     pub(super) is_for_all: bool,
-    /// The response has been made.
+    /// True once the handler has returned, after which changes are rejected.
     pub(super) closed: bool,
 }
 
 impl State {
     pub(super) fn new(shown: Vec<Shown>) -> Self {
-        // Of several it is not known yet which one to send anew.
+        // A single cookie with an old key can be reissued without a lookup. With several cookies, only the
+        // lookup shows which one to reissue.
         let outdated = matches!(&shown[..], [only] if only.outdated);
         Self {
             current: if shown.is_empty() { Current::Nobody } else { Current::Named(shown) },
@@ -79,7 +80,7 @@ impl State {
         }
     }
 
-    /// What was read; None for a new visitor.
+    /// Returns the loaded session, or `None` if no live session is loaded.
     pub(super) fn session(&self) -> Option<&Session> {
         match &self.current {
             Current::Live(live) => Some(&live.session),
@@ -87,19 +88,19 @@ impl State {
         }
     }
 
-    /// An attribute with what the request changed.
+    /// Returns an attribute's value, with the buffered changes applied.
     pub(super) fn attribute(&self, name: &str) -> Option<&Value> {
         let held = || self.session().and_then(|session| session.attributes.get(name));
         self.pending.attribute(name).unwrap_or_else(held)
     }
 
-    /// A counter with what the request added.
+    /// Returns a counter's value, with the buffered changes applied.
     pub(super) fn counter(&self, name: &str) -> i64 {
         let held = self.session().map_or(0, |session| session.counter(name));
         held.saturating_add(self.pending.added_to(name))
     }
 
-    /// A set with what the request changed.
+    /// Returns a set's members, with the buffered changes applied.
     pub(super) fn members(&self, set: &str) -> BTreeSet<Bytes> {
         let held = self.session().and_then(|session| session.sets.get(set));
         let mut members = held.cloned().unwrap_or_default();
@@ -113,7 +114,7 @@ impl State {
         members
     }
 
-    /// All attributes with what the request changed.
+    /// Returns all attributes, with the buffered changes applied.
     pub(super) fn attributes(&self) -> BTreeMap<String, Value> {
         let attributes = self.session().map(|session| session.attributes.clone()).unwrap_or_default();
         let mut session = Session { attributes, ..Session::default() };
@@ -121,7 +122,8 @@ impl State {
         session.attributes
     }
 
-    /// What a cookie would say now.
+    /// Returns the session ID and causal token to store in the cookie. Returns `None` if there is no session,
+    /// or if several cookies have not been looked up.
     pub(super) fn content(&self) -> Option<Content> {
         match &self.current {
             Current::Named(shown) => match &shown[..] {
@@ -133,23 +135,26 @@ impl State {
         }
     }
 
-    /// Goes on with a session that was just made.
+    /// Switches to a session that has a new ID, and makes the response set the cookie.
     pub(super) fn begin(&mut self, live: Live) {
         (self.current, self.cookie) = (Current::Live(Box::new(live)), CookieChange::Set);
     }
 
-    /// Whether the response may set the cookie.
+    /// Returns false if another request has rotated the ID, because setting the cookie would then overwrite
+    /// the new ID.
     pub(super) fn owns_the_cookie(&self) -> bool {
         !matches!(&self.current, Current::Live(live) if live.id_replaced)
     }
 
-    /// The session is over: the browser should forget it.
+    /// Records that the session has ended. The response removes the cookie, unless another cookie may still
+    /// be live.
     pub(super) fn end(&mut self) {
         let cookie = if self.others.is_empty() { CookieChange::Remove } else { CookieChange::Keep };
         (self.current, self.cookie) = (Current::Nobody, cookie);
     }
 
-    /// A log-in elsewhere has replaced the id.
+    /// Records that a login in another request has replaced the session ID. The response leaves the cookie
+    /// unchanged.
     pub(super) fn supersede(&mut self) {
         (self.current, self.cookie) = (Current::Superseded, CookieChange::Keep);
     }

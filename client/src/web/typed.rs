@@ -1,4 +1,4 @@
-//! Between Rust values and attributes, as JSON.
+//! Converts between Rust values and JSON session attributes.
 
 use std::collections::BTreeMap;
 
@@ -9,26 +9,28 @@ use serde_json::{Map, Value as Json};
 use super::error::WebError;
 use crate::model::{Changes, Value, json};
 
-/// A document that `serde_json` does not read is a string that holds its text.
+/// Deserializes one attribute as `T`. A document that `serde_json` cannot parse is treated as a string with
+/// the document's text.
 ///
 /// # Errors
-/// The attribute is raw bytes, or JSON of something else.
+/// Fails if the attribute contains raw bytes, or JSON that does not match `T`.
 pub(super) fn decode<T: DeserializeOwned>(name: &str, value: &Value) -> Result<T, WebError> {
-    // From the text first: `T` may hold numbers that `serde_json::Value` does not.
+    // Parse the text directly first, because `T` may support numbers that `serde_json::Value` cannot
+    // represent.
     let exact = match value {
         Value::Json(text) => serde_json::from_str(text).ok(),
         Value::Text(_) | Value::Data(_) => None,
     };
     let decoded = exact.or_else(|| serde_json::from_value(json::read(value)?).ok());
-    // serde's own error may quote the value.
+    // Discard serde's error, because it may quote the value.
     decoded.ok_or_else(|| WebError::decode(name))
 }
 
-/// One struct from all attributes; raw bytes are left out. An attribute that is no field of `T`
-/// does no harm, whatever it holds.
+/// Deserializes all attributes into one struct, skipping raw bytes. An attribute that is not a field of `T`
+/// is ignored, whatever it contains.
 ///
 /// # Errors
-/// They do not make a `T`.
+/// Fails if the attributes cannot be deserialized as `T`.
 pub(super) fn from_attributes<T: DeserializeOwned>(
     attributes: &BTreeMap<String, Value>,
 ) -> Result<T, WebError> {
@@ -37,10 +39,10 @@ pub(super) fn from_attributes<T: DeserializeOwned>(
     serde_json::from_value(fields).map_err(|_| WebError::decode(short_name::<T>()))
 }
 
-/// The fields that a struct serialises to; those that are null are left out.
+/// Serializes a struct into a map of its fields, omitting null values.
 ///
 /// # Errors
-/// It does not serialise to a struct.
+/// Fails if `data` does not serialize as a JSON object.
 pub(super) fn fields<T: Serialize>(data: &T) -> Result<Map<String, Json>, WebError> {
     match serde_json::to_value(data) {
         Ok(Json::Object(mut fields)) => {
@@ -51,7 +53,7 @@ pub(super) fn fields<T: Serialize>(data: &T) -> Result<Map<String, Json>, WebErr
     }
 }
 
-/// Adds what leads from one set of fields to the other.
+/// Extends `changes` with the writes and removals that turn `before` into `after`.
 pub(super) fn difference(
     mut changes: Changes,
     before: &Map<String, Json>,

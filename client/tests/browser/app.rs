@@ -1,4 +1,4 @@
-//! A small application that tests drive: what a request does stands in its path.
+//! A small web application for tests. The request path selects the session operation and its arguments.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use sojourn_client::Auth;
 use sojourn_client::web::{RecentLogin, SessionLayer, WebError, WebSession};
 use tokio::sync::Semaphore;
 
-/// Where a slow request waits for the test.
+/// Pauses a request handler after it has read its session, until the test releases it.
 #[derive(Clone)]
 pub(crate) struct Gate {
     arrived: Arc<Semaphore>,
@@ -22,12 +22,12 @@ impl Gate {
         Self { arrived: Arc::new(Semaphore::new(0)), open: Arc::new(Semaphore::new(0)) }
     }
 
-    /// Waits until a slow request has read its session.
+    /// Waits until one handler has read its session and paused at the gate.
     pub(crate) async fn arrival(&self) {
         self.arrived.acquire().await.unwrap().forget();
     }
 
-    /// Lets one slow request go on.
+    /// Lets one paused handler continue.
     pub(crate) fn open(&self) {
         self.open.add_permits(1);
     }
@@ -46,7 +46,7 @@ struct Profile {
     coupon: Option<u32>,
 }
 
-/// The application, and the gate of its slow requests.
+/// Builds the test application, and returns it with the gate at which its slow handlers pause.
 pub(crate) fn app(sessions: SessionLayer) -> (Router, Gate) {
     let gate = Gate::new();
     let app = Router::new()
@@ -81,7 +81,7 @@ async fn pay(RecentLogin(auth): RecentLogin<2, 600>) -> String {
     format!("{} pays", auth.principal)
 }
 
-/// Logs in at a level, as if so many seconds ago.
+/// Logs in at the given assurance level, with an authentication time `age_s` seconds in the past.
 async fn prove(session: WebSession, Path((level, age_s)): Path<(u32, u64)>) -> Answer {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
     let auth_time_ms = u64::try_from(now.as_millis()).unwrap_or_default() - 1_000 * age_s;
@@ -98,13 +98,13 @@ async fn write(session: WebSession, Path((name, value)): Path<(String, String)>)
     read(session, Path(name)).await
 }
 
-/// Writes without having looked.
+/// Sets an attribute without reading the session first.
 async fn blind(session: WebSession, Path((name, value)): Path<(String, String)>) -> Answer {
     session.insert(&name, &value)?;
     Ok("saved".to_owned())
 }
 
-/// Waits for what it writes.
+/// Sets an attribute and saves the session before the handler returns.
 async fn saved(session: WebSession, Path((name, value)): Path<(String, String)>) -> Answer {
     session.insert(&name, &value)?;
     session.save().await?;
@@ -173,13 +173,13 @@ async fn log_out(session: WebSession) -> Answer {
     Ok("goodbye".to_owned())
 }
 
-/// Tells the user goodbye whatever happened.
+/// Logs out, and responds with "goodbye" even if the logout failed.
 async fn careless_logout(session: WebSession) -> &'static str {
     let _ = session.log_out().await;
     "goodbye"
 }
 
-/// Looks at the session first, as one that checks for forged requests.
+/// Reads the session before logging out, as a handler with a CSRF check would.
 async fn checked_logout(session: WebSession) -> Answer {
     session.auth().await?;
     log_out(session).await

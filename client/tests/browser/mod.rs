@@ -1,4 +1,4 @@
-//! A browser, as far as cookies go: it keeps what one host sets and shows it again.
+//! A minimal test browser that stores one host's session cookie and sends it with later requests.
 
 mod app;
 
@@ -11,14 +11,14 @@ use tower::ServiceExt;
 
 pub(crate) use app::{Gate, app};
 
-/// A user's browser. Clones are two browsers that begin with the same cookie.
+/// A user's browser. A clone is an independent browser that starts with the same cookie.
 #[derive(Clone, Default)]
 pub(crate) struct Browser {
-    /// `name=value`.
+    /// The stored cookie, as `name=value`.
     pub(crate) cookie: Option<String>,
 }
 
-/// What an application answered.
+/// An HTTP response from the application, with its body fully read.
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub(crate) status: StatusCode,
@@ -29,14 +29,14 @@ pub(crate) struct Answer {
 }
 
 impl Browser {
-    /// Asks an application and keeps the cookie that it sets.
+    /// Sends a GET request to `app` and stores the cookie that the response sets.
     pub(crate) async fn ask(&mut self, app: &Router, path: &str) -> Answer {
         let answer = self.send(app, path).await;
         self.keep(&answer);
         answer
     }
 
-    /// Asks with the cookie as it is now; keeping the answer's is left to the caller.
+    /// Sends a GET request with the current cookie, without storing the cookie that the response sets.
     pub(crate) fn send(&self, app: &Router, path: &str) -> impl Future<Output = Answer> + Send + 'static {
         let mut request = Request::get(path);
         if let Some(cookie) = &self.cookie {
@@ -46,19 +46,18 @@ impl Browser {
         async move { Answer::of(response.await.unwrap()).await }
     }
 
-    /// What a browser does with `Set-Cookie`.
+    /// Applies the response's `Set-Cookie` header, which replaces or deletes the stored cookie.
     pub(crate) fn keep(&mut self, answer: &Answer) {
         let Some(set) = &answer.set_cookie else { return };
         let pair = set.split(';').next().unwrap();
         self.cookie = (!set.contains("Max-Age=0")).then(|| pair.to_owned());
     }
 
-    /// The cookie's value.
     pub(crate) fn value(&self) -> &str {
         self.cookie.as_deref().unwrap().split_once('=').unwrap().1
     }
 
-    /// The session's id, where the cookie is plain.
+    /// Returns the session ID from the cookie, which must be neither signed nor encrypted.
     pub(crate) fn id(&self) -> sojourn_client::SessionId {
         self.value().split('.').next().unwrap().into()
     }

@@ -1,4 +1,4 @@
-//! The tables of settings in the documentation.
+//! Checks the documentation's settings tables against the configuration structs.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -7,8 +7,9 @@ use sojourn_client::web::{CookieConfig, SessionConfig};
 use sojourn_client::{ClientConfig, TlsConfig};
 use sojourn_docs::Page;
 
-/// The tables below a heading have each field of some settings and nothing else, and where
-/// they give a default as code, that one.
+/// Asserts that the tables under `heading` list exactly the fields of `settings`.
+///
+/// A default that is formatted as code must also match the field's value.
 #[track_caller]
 fn check(page: &str, heading: &str, settings: &[&dyn Debug]) {
     let field = |line: &str| {

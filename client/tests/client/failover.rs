@@ -1,4 +1,4 @@
-//! Which node is asked, and what happens when it fails.
+//! Tests which node the client picks for a request, and how it fails over when that node fails.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -117,7 +117,7 @@ async fn a_write_that_may_have_happened_is_never_repeated_elsewhere() {
     let update = client.update("shop", &id, Changes::new().add("visits", 1)).timeout_ms(500).await;
     assert!(matches!(update, Err(Error::DeadlineExceeded)), "{update:?}");
     assert!(updates(&cluster, "eu-2").is_empty() && updates(&cluster, "us-1").is_empty());
-    // What a node says it did not do may be done by another.
+    // A write that the node explicitly rejected is safe to retry on another node.
     cluster.behave("eu-1", Behaviour::NotReady);
     client.update("shop", &id, Changes::new().add("visits", 1)).await.unwrap();
 }
@@ -125,7 +125,7 @@ async fn a_write_that_may_have_happened_is_never_repeated_elsewhere() {
 #[tokio::test]
 async fn a_write_that_may_have_happened_is_not_repeated_at_a_node_that_has_started_anew() {
     let cluster = Cluster::start(&NODES);
-    // One stream, since a node that starts anew breaks them all.
+    // Use a single stream: a real restart breaks all streams, but the fake node breaks only one.
     let config = cluster.config("us-1").region("eu").streams_per_node(1);
     let client = cluster.connect(config).await.unwrap();
     let id = client.create("shop").await.unwrap().id;
@@ -159,7 +159,7 @@ async fn the_layout_is_followed_from_elsewhere_once_the_own_region_is_gone() {
     tokio::time::timeout(limit, until(&|| watches("eu-1") + watches("eu-2") > 0)).await.unwrap();
     cluster.kill("eu-1");
     cluster.kill("eu-2");
-    // No call is made that would find out that they are gone.
+    // The test sends no request, so the layout watch must detect the failure by itself.
     tokio::time::timeout(limit, until(&|| watches("us-1") > 0)).await.unwrap();
     drop(client);
 }

@@ -1,4 +1,4 @@
-//! Nodes that are not whom we mean.
+//! Tests that the client verifies each node's certificate and identity.
 
 use sojourn_client::{ClientConfig, ConfigError, Error};
 

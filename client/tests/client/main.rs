@@ -1,5 +1,6 @@
-//! The client against nodes that run in this process: real gRPC and TLS over
-//! connections in memory, with sessions that are just a map.
+//! Tests the client library against fake nodes in the same process.
+//!
+//! The nodes use real gRPC and TLS over in-memory connections, and store sessions in a plain map.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::disallowed_methods, reason = "tests, helpers included")]
 

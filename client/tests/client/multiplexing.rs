@@ -1,4 +1,4 @@
-//! Many calls on few streams.
+//! Tests that the client multiplexes many requests over a few gRPC streams.
 
 use std::sync::atomic::Ordering;
 

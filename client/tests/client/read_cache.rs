@@ -1,4 +1,4 @@
-//! The cache of reads.
+//! Tests the client's read cache against a fake node.
 
 use std::time::Duration;
 

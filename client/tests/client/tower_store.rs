@@ -1,4 +1,4 @@
-//! The store for `tower-sessions`.
+//! Tests `SojournStore`, the session store for the `tower-sessions` crate.
 
 use serde_json::json;
 use sojourn_client::{Client, SojournStore};

@@ -1,4 +1,4 @@
-//! Answers and errors as an application sees them.
+//! Tests the typed responses and errors that the client returns to an application.
 
 use sojourn_client::{Changes, Consistency, Error};
 use sojourn_proto::session::v1::{self, pipeline_call::Call};

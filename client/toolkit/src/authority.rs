@@ -1,4 +1,4 @@
-//! A certificate authority, and what it signs: certificates by which nodes and clients know each other.
+//! A certificate authority (CA) that issues the mTLS certificates of nodes and clients.
 
 use std::path::Path;
 
@@ -11,7 +11,7 @@ use time::OffsetDateTime;
 use crate::error::CliError;
 use crate::private::write_private;
 
-/// When a certificate counts.
+/// The period in which a certificate is valid.
 #[derive(Clone, Copy, Debug)]
 pub struct Validity {
     pub from: OffsetDateTime,
@@ -25,23 +25,24 @@ pub struct Pair {
 }
 
 impl Pair {
-    /// Writes both so that only their owner reads them.
+    /// Writes the certificate and the key to files that only their owner can read.
     pub fn write(&self, cert: &Path, key: &Path) -> Result<(), CliError> {
         write_private(cert, &self.cert_pem)?;
         write_private(key, &self.key_pem)
     }
 }
 
-/// Signs certificates.
+/// A CA that issues node and client certificates.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
     pair: Pair,
 }
 
 impl Authority {
-    /// One of its own.
+    /// Generates a self-signed CA with a new key.
     pub fn new(common_name: &str, validity: Validity) -> Result<Self, CliError> {
         let mut params = params(common_name, validity);
+        // A path length of 0 forbids intermediate CAs.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let key = KeyPair::generate().map_err(unsigned)?;
@@ -50,24 +51,26 @@ impl Authority {
         Ok(Self { issuer: Issuer::new(params, key), pair })
     }
 
-    /// The one that was written before.
+    /// Loads an existing CA from its PEM-encoded certificate and private key.
     pub fn open(cert_pem: String, key_pem: String) -> Result<Self, CliError> {
         let key = KeyPair::from_pem(&key_pem).map_err(unsigned)?;
         let issuer = Issuer::from_ca_cert_pem(&cert_pem, key).map_err(unsigned)?;
         Ok(Self { issuer, pair: Pair { cert_pem, key_pem } })
     }
 
-    /// Its certificate, which everybody has.
+    /// Returns the CA certificate, which is public and is distributed to every node and client.
     pub fn cert_pem(&self) -> &str {
         &self.pair.cert_pem
     }
 
-    /// Its certificate and its key: who has both lets anybody into the cluster.
+    /// Returns the CA certificate and its private key. Anyone who has the key can grant access to the
+    /// cluster.
     pub fn pair(&self) -> &Pair {
         &self.pair
     }
 
-    /// The certificate of a node that others reach at some hosts.
+    /// Issues a certificate for a node. `hosts` are the DNS names and IP addresses at which the node is
+    /// reached.
     pub fn node(
         &self,
         cluster_id: &str,
@@ -85,12 +88,13 @@ impl Authority {
                 Err(_) => SanType::DnsName((*host).try_into().map_err(unsigned)?),
             });
         }
+        // Nodes both accept and open TLS connections, so the certificate must be valid for both roles.
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         self.sign(params)
     }
 
-    /// The certificate of an application or an operator.
+    /// Issues a client certificate for an application or an operator.
     pub fn client(&self, cluster_id: &str, name: &str, validity: Validity) -> Result<Pair, CliError> {
         let mut params = params(name, validity);
         let uri = format!("sojourn://{cluster_id}/client/{name}");

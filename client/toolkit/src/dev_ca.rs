@@ -1,5 +1,5 @@
-//! The certificates of a local cluster: of its nodes and of one client. The key of
-//! their authority is kept nowhere.
+//! Generates the development certificates of a local cluster: one for each node, and one for a client. The
+//! CA's private key is never saved.
 
 use std::path::PathBuf;
 
@@ -9,37 +9,38 @@ use crate::authority::{Authority, Pair, Validity};
 use crate::error::CliError;
 use crate::private::{make_private_dir, write_private};
 
-/// The name of the one client.
+/// The name in the local cluster's only client certificate.
 pub(crate) const CLIENT_NAME: &str = "client";
 
-/// Where the certificates of a local cluster are.
+/// The directory that contains a local cluster's certificates and keys.
 #[derive(Clone, Debug)]
 pub struct TlsDir {
     dir: PathBuf,
 }
 
 impl TlsDir {
-    /// This folder.
+    /// Wraps the path `dir`, without creating the directory.
     pub fn new(dir: PathBuf) -> Self {
         Self { dir }
     }
 
-    /// The authority's certificate.
+    /// Returns the path of the CA certificate.
     pub(crate) fn ca(&self) -> PathBuf {
         self.dir.join("ca.pem")
     }
 
-    /// The certificate of a node or of the client.
+    /// Returns the path of the certificate of the node or client called `name`.
     pub(crate) fn cert(&self, name: &str) -> PathBuf {
         self.dir.join(format!("{name}.pem"))
     }
 
-    /// The private key of a node or of the client.
+    /// Returns the path of the private key of the node or client called `name`.
     pub(crate) fn key(&self, name: &str) -> PathBuf {
         self.dir.join(format!("{name}.key"))
     }
 
-    /// Makes all certificates anew if any is missing.
+    /// Regenerates all certificates if any certificate or key is missing. `nodes` contains `(region, name)`
+    /// pairs.
     pub fn prepare(&self, cluster_id: &str, nodes: &[(String, String)]) -> Result<(), CliError> {
         let names = nodes.iter().map(|(_, name)| name.as_str()).chain([CLIENT_NAME]);
         if self.ca().exists()
@@ -47,6 +48,8 @@ impl TlsDir {
         {
             return Ok(());
         }
+        // The previous CA's key was not saved, so it cannot sign a missing certificate. Start over with a new
+        // CA.
         make_private_dir(&self.dir)?;
         let validity = Validity { from: date_time_ymd(2024, 1, 1), until: date_time_ymd(2049, 12, 31) };
         let authority = Authority::new(&format!("Sojourn development CA of {cluster_id}"), validity)?;

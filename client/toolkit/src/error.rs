@@ -1,4 +1,4 @@
-//! What can go wrong on the command line, and the exit code of each kind.
+//! The CLI's error type, and the exit code of each kind of error.
 
 use std::io;
 use std::path::Path;
@@ -8,67 +8,72 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value as Json, json};
 use sojourn_client::Partial;
 
-/// The reason of nodes that know no such session.
+/// The error reason that a node returns for an unknown session.
 const NOT_FOUND: &str = "SESSION_NOT_FOUND";
 
-/// A failed command. Exit codes: 1 failed, 2 wrong use, 3 cluster not reachable or no answer
-/// in time, 4 refused by the cluster, 5 made, but not yet as widely as asked for.
+/// The error of a failed command. The variant determines the exit code:
+///
+/// - 1: general failure
+/// - 2: invalid usage
+/// - 3: the cluster is unreachable, or the request timed out
+/// - 4: the cluster rejected the request
+/// - 5: the change was applied, but has not yet completed everywhere that was requested
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
-    /// The arguments cannot be used as they are.
+    /// The arguments are invalid.
     #[error("{0}")]
     Usage(String),
-    /// No cluster, or none that answers.
+    /// The cluster does not exist or cannot be reached.
     #[error("{0}")]
     Unreachable(String),
-    /// No answer in time; a write may be made.
+    /// The request timed out. If it was a write, it may still have been applied.
     #[error("{0}")]
     NoAnswer(String),
-    /// A node answered with an error.
+    /// The cluster rejected the request.
     #[error("{message}")]
     Refused {
-        /// For programs.
+        /// The machine-readable error reason, such as `SESSION_NOT_FOUND`.
         reason: String,
-        /// For people.
+        /// The human-readable error message.
         message: String,
     },
-    /// A write is made, but too few replicas have confirmed it.
+    /// A write was applied, but too few replicas confirmed it in time.
     #[error("{0}")]
     Partial(Box<Partial>),
-    /// A revocation is made, but regions that were waited for have not applied it.
+    /// A revocation was accepted, but some of the regions that the command waited for have not applied it.
     #[error("{0}")]
     Pending(String),
-    /// A change of nodes is made, and what follows from it goes on.
+    /// A membership change was accepted, but was still in progress when the command stopped waiting.
     #[error("{0}")]
     Unfinished(String),
-    /// The operating system refused something.
+    /// An I/O operation failed.
     #[error("{what}: {source}")]
     Io {
-        /// What was tried.
+        /// A description of the failed operation, such as "cannot read FILE".
         what: String,
-        /// Why it failed.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// Checks failed that have already been printed.
+    /// One or more checks failed. The command has already printed the details.
     #[error("{0}")]
     ChecksFailed(String),
-    /// Anything else.
+    /// A failure that no other variant covers.
     #[error("{0}")]
     Failed(String),
 }
 
 impl CliError {
-    /// An operating system error with what was tried.
+    /// Wraps an I/O error with a description of the failed operation.
     pub fn io(what: impl Into<String>, source: io::Error) -> Self {
         Self::Io { what: what.into(), source }
     }
 
-    /// An operating system error about one file.
+    /// Wraps an I/O error with a description of the failed operation and the path of the file.
     pub fn file(what: &str, path: &Path, source: io::Error) -> Self {
         Self::io(format!("{what} {}", path.display()), source)
     }
 
-    /// The process's exit code.
+    /// Returns the process exit code for this error.
     pub fn exit_code(&self) -> u8 {
         match self {
             Self::Usage(_) => 2,
@@ -79,7 +84,8 @@ impl CliError {
         }
     }
 
-    /// For programs: under `partial` what is made, under `error` anything else.
+    /// Returns the error as JSON. Partial successes and pending revocations are under the key `partial`, and
+    /// all other errors are under `error`.
     pub(crate) fn to_json(&self) -> Json {
         let mut facts = json!({ "reason": self.kind(), "message": self.to_string() });
         let partial = match self {
@@ -96,7 +102,8 @@ impl CliError {
         json!({ "partial": facts })
     }
 
-    /// Says of a session that is not there where it was looked for, and what to try.
+    /// Rewrites a "session not found" error to name the namespace and region that were searched, and to
+    /// suggest a fix. Returns other errors unchanged.
     pub fn sought_in(self, namespace: &str, region: &str) -> Self {
         let Self::Refused { reason, message } = self else { return self };
         if reason != NOT_FOUND {
@@ -110,7 +117,7 @@ impl CliError {
         Self::Refused { reason, message }
     }
 
-    /// A word for programs.
+    /// Returns the machine-readable reason for the JSON output, such as `TIMED_OUT`.
     pub(crate) fn kind(&self) -> &str {
         match self {
             Self::Usage(_) => "USAGE",
@@ -127,7 +134,8 @@ impl CliError {
     }
 }
 
-/// With the name of what is wrong, if it has one.
+/// Formats a client error. For an invalid argument or an exceeded limit, appends the name of the offending
+/// item if the node reported one.
 fn message(error: &sojourn_client::Error) -> String {
     use sojourn_client::Error::{InvalidArgument, LimitExceeded};
     match error {
@@ -142,7 +150,7 @@ fn message(error: &sojourn_client::Error) -> String {
 impl From<sojourn_client::Error> for CliError {
     fn from(error: sojourn_client::Error) -> Self {
         match error {
-            // With a reason, a node has responded, and its message says what is unavailable.
+            // A reason means that a node did respond, and its message describes what is unavailable.
             sojourn_client::Error::Unavailable(details) if !details.reason.is_empty() => {
                 Self::Unreachable(details.to_string())
             }

@@ -1,4 +1,4 @@
-//! Files and folders that only their owner can read: keys, passwords, certificates.
+//! Creates files and directories that only their owner can read, for keys, passwords and certificates.
 
 use std::fs;
 use std::io::{ErrorKind, Write};
@@ -10,7 +10,7 @@ use rand::RngCore;
 use super::error::CliError;
 use super::host;
 
-/// A folder that only its owner can enter.
+/// Creates a directory if it is missing, and restricts it to its owner (mode 0700).
 pub fn make_private_dir(dir: &Path) -> Result<(), CliError> {
     fs::create_dir_all(dir).map_err(|error| CliError::file("cannot create directory", dir, error))?;
     let mode = fs::Permissions::from_mode(0o700);
@@ -18,14 +18,15 @@ pub fn make_private_dir(dir: &Path) -> Result<(), CliError> {
         .map_err(|error| CliError::file("cannot set the permissions of directory", dir, error))
 }
 
-/// A file that only its owner can read.
+/// Writes `text` to a file. A new file is readable only by its owner (mode 0600).
 pub fn write_private(path: &Path, text: &str) -> Result<(), CliError> {
     let open = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path);
     open.and_then(|mut file| file.write_all(text.as_bytes()))
         .map_err(|error| CliError::file("cannot write", path, error))
 }
 
-/// The secret in a file: 32 random bytes in hexadecimal, made if it is not there yet.
+/// Returns the secret stored at `path`. If the file is missing, first creates it with 32 random bytes in
+/// hexadecimal.
 pub fn secret(path: &Path) -> Result<String, CliError> {
     match fs::read_to_string(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => {

@@ -1,4 +1,4 @@
-//! One line on a terminal that says what is being measured.
+//! A terminal spinner that shows the current step of a long-running command.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use crate::output::Output;
 
 const TICK: Duration = Duration::from_millis(200);
 
-/// The line; nothing where nobody watches.
+/// A one-line progress spinner. It is hidden when the output is not interactive.
 pub struct Progress(ProgressBar);
 
 impl Progress {
-    /// Shows the line.
+    /// Starts the spinner, which is cleared again on drop.
     pub fn new(output: &Output) -> Self {
         let bar = ProgressBar::new_spinner();
         if !output.is_interactive() {
@@ -25,7 +25,7 @@ impl Progress {
         Self(bar)
     }
 
-    /// What happens now.
+    /// Shows `text` as the current step.
     pub fn step(&self, text: impl Into<String>) {
         self.0.set_message(text.into());
     }

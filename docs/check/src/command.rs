@@ -1,30 +1,30 @@
-//! The commands that the pages show.
+//! Extracts shell commands from the documentation, and checks that they parse.
 
 use clap::error::ErrorKind;
 
 use crate::shell;
 use crate::{Error, Page, pages};
 
-/// The project's programs: each checks its own commands.
+/// The project's binaries. Each has a test that checks its documented commands.
 pub const PROGRAMS: [&str; 3] = ["sojourn", "sojournd", "sojourn-sim"];
 
-/// A command as a page shows it.
+/// A shell command that appears in the documentation.
 #[derive(Debug)]
 pub struct Command {
-    /// Page and line.
+    /// The location of the command's code block or inline code, as `path:line`.
     pub place: String,
-    /// The program's name, without its folder, and its arguments.
+    /// The program name without its directory, followed by the arguments.
     pub words: Vec<String>,
-    /// It stands within a sentence, which may leave out arguments.
+    /// Whether the command is inline code in a sentence, where required arguments may be omitted.
     pub is_mention: bool,
-    /// `.ci/readme-examples` runs it.
+    /// Whether `.ci/readme-examples` executes the command.
     pub is_played: bool,
 }
 
-/// All commands in the shell blocks of all pages.
+/// Returns the commands in the shell code blocks of all pages.
 ///
 /// # Errors
-/// A page cannot be read, or a block says something that cannot be checked.
+/// Fails if a page cannot be read, or if a code block uses unsupported shell syntax.
 pub fn commands() -> Result<Vec<Command>, Error> {
     let mut commands = Vec::new();
     for block in pages()?.iter().flat_map(Page::blocks) {
@@ -44,14 +44,15 @@ pub fn commands() -> Result<Vec<Command>, Error> {
     Ok(commands)
 }
 
-/// Parses the commands of a program, also those within sentences, with its own parser.
-/// Says how many there are.
+/// Checks that `parser` accepts every documented invocation of its program, including those in inline code.
+/// Returns the number of commands checked.
 ///
 /// # Errors
-/// As [`commands`]; or some of them do not parse.
+/// Fails if a command does not parse, or for the same reasons as [`documented_commands`].
 pub fn check_commands(parser: &clap::Command) -> Result<usize, Error> {
     let mut found = commands()?;
     for (place, text) in pages()?.iter().flat_map(Page::inline_code) {
+        // Most inline code is not a shell command, so ignore text that does not parse as one.
         let of_text = shell::commands(&text).unwrap_or_default();
         let mention = |words| Command { place: place.clone(), words, is_mention: true, is_played: false };
         found.extend(of_text.into_iter().map(mention));
@@ -69,11 +70,13 @@ fn problem(parser: &clap::Command, command: &Command) -> Option<String> {
             | ErrorKind::MissingSubcommand
             | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand
     );
+    // clap reports `--help` and `--version` as errors that print to standard output. Those commands are
+    // valid.
     let is_fine = !error.use_stderr() || command.is_mention && is_short;
     (!is_fine).then(|| format!("{}: {}: {error}", command.place, command.words.join(" ")))
 }
 
-/// `cargo run --bin NAME -- ARGUMENTS` is a command of that program.
+/// Rewrites `cargo run --bin NAME -- ARGUMENTS` as `NAME ARGUMENTS`. Returns other commands unchanged.
 fn without_cargo(words: Vec<String>) -> Vec<String> {
     if words.first().is_none_or(|first| first != "cargo") || words.get(1).is_none_or(|second| second != "run")
     {

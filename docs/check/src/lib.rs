@@ -1,8 +1,7 @@
-//! The pages for users, read by the tests that keep them true.
+//! Parses the documentation, so that tests can check it against the code.
 //!
-//! Each program checks the commands that the pages show with its own parser: see
-//! [`check_commands`]. The tests of this crate check that every block is checked by
-//! something, and that every link leads somewhere.
+//! Each binary checks the documented commands with its own argument parser: see [`check_commands`]. This
+//! crate's tests verify that every code block is covered by some check, and that every link resolves.
 
 mod command;
 mod page;
@@ -13,26 +12,26 @@ use std::io;
 pub use command::{Command, PROGRAMS, check_commands, commands};
 pub use page::{Block, Link, Page, pages};
 
-/// A page that cannot be read, or a block that cannot be checked.
+/// An error from reading or checking the documentation.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// A file or folder cannot be read.
+    /// A file or directory cannot be read.
     #[error("{path}: {source}")]
     File {
-        /// Where it should be, from the top of the repository.
+        /// The path, relative to the repository root.
         path: String,
-        /// What the operating system says.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// A block says something that a test cannot check.
+    /// A code block uses shell syntax that the checker does not support.
     #[error("{place}: {problem}")]
     Block {
-        /// Page and line.
+        /// The location of the code block, as `path:line`.
         place: String,
-        /// What is wrong, and what to write instead.
+        /// A description of the unsupported syntax, and what to write instead.
         problem: &'static str,
     },
-    /// Commands that their program does not take, a paragraph each.
+    /// Some documented commands do not parse. The message has one paragraph per command.
     #[error("{0}")]
     Commands(String),
 }

@@ -1,4 +1,4 @@
-//! A page: its blocks, headings, links and tables.
+//! Parses a Markdown page into its code blocks, headings, links and tables.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -8,7 +8,8 @@ use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 
 use crate::Error;
 
-/// Directories whose Markdown files are pages.
+/// The directories that contain documentation pages, relative to the repository root. Subdirectories are not
+/// searched.
 const DIRECTORIES: [&str; 12] = [
     "",
     "deploy",
@@ -24,42 +25,43 @@ const DIRECTORIES: [&str; 12] = [
     "sim-tests",
 ];
 
-/// A Markdown file.
+/// A Markdown page of the documentation.
 pub struct Page {
-    /// From the top of the repository.
+    /// The page's path, relative to the repository root.
     pub path: String,
     text: String,
 }
 
-/// A fenced block.
+/// A fenced code block in a page.
 pub struct Block {
-    /// Page and line.
+    /// The location of the code block, as `path:line`.
     pub place: String,
-    /// The first word after the fence.
+    /// The block's language, which is the first word after the opening fence.
     pub language: String,
-    /// `.ci/readme-examples` runs it: its second word is `played`.
+    /// Whether `.ci/readme-examples` executes the block. Such a block has the word `played` after its
+    /// language.
     pub is_played: bool,
-    /// What is in it.
+    /// The contents of the block, without the fences.
     pub text: String,
 }
 
-/// A link or a picture.
+/// A link or an image in a page.
 pub struct Link {
-    /// Page and line.
+    /// The location of the link, as `path:line`.
     pub place: String,
-    /// Where it leads, as written.
+    /// The link's destination, exactly as written.
     pub target: String,
 }
 
-/// The top of the repository.
+/// Returns the path of the repository root.
 pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// All pages.
+/// Reads all pages of the documentation.
 ///
 /// # Errors
-/// A folder or page cannot be read.
+/// Fails if a directory or page cannot be read.
 pub fn pages() -> Result<Vec<Page>, Error> {
     let mut pages = Vec::new();
     for folder in DIRECTORIES {
@@ -76,10 +78,10 @@ pub fn pages() -> Result<Vec<Page>, Error> {
 }
 
 impl Page {
-    /// Reads one page; `path` is from the top of the repository.
+    /// Reads the page at `path`, which is relative to the repository root.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// Fails if the file cannot be read.
     pub fn read(path: &str) -> Result<Self, Error> {
         let path = path.trim_start_matches('/').to_owned();
         match std::fs::read_to_string(root().join(&path)) {
@@ -97,7 +99,7 @@ impl Page {
         format!("{}:{}", self.path, 1 + before.matches('\n').count())
     }
 
-    /// The fenced blocks.
+    /// Returns the page's fenced code blocks.
     #[must_use]
     pub fn blocks(&self) -> Vec<Block> {
         let mut blocks = Vec::new();
@@ -121,7 +123,7 @@ impl Page {
         blocks
     }
 
-    /// Code within sentences and tables, with its place.
+    /// Returns the page's inline code spans, as `(location, code)` pairs.
     pub(crate) fn inline_code(&self) -> Vec<(String, String)> {
         let code = |(event, at)| match event {
             Event::Code(text) => Some((self.place(&at), text.into_string())),
@@ -130,7 +132,7 @@ impl Page {
         self.events().filter_map(code).collect()
     }
 
-    /// The links.
+    /// Returns the page's links and images.
     #[must_use]
     pub fn links(&self) -> Vec<Link> {
         let link = |(event, at)| match event {
@@ -142,7 +144,7 @@ impl Page {
         self.events().filter_map(link).collect()
     }
 
-    /// What a link may name behind `#`: each heading, as GitHub names it.
+    /// Returns the anchor of each heading, as GitHub generates it. A link can refer to these after `#`.
     #[must_use]
     pub fn anchors(&self) -> BTreeSet<String> {
         let mut anchors = BTreeSet::new();
@@ -155,6 +157,7 @@ impl Page {
                 }
                 Event::End(TagEnd::Heading(_)) => {
                     let first = heading.take().map(|heading| anchor(&heading)).unwrap_or_default();
+                    // GitHub makes repeated headings unique by appending `-1`, `-2` and so on.
                     let more = (1..).map(|number| format!("{first}-{number}"));
                     let free = std::iter::once(first.clone()).chain(more).find(|it| !anchors.contains(it));
                     anchors.extend(free);
@@ -165,7 +168,8 @@ impl Page {
         anchors
     }
 
-    /// The rows of all tables below a heading, up to the next heading; code keeps its backticks.
+    /// Returns the body rows of all tables between the heading `section_title` and the next heading. Inline
+    /// code keeps its backticks.
     #[must_use]
     pub fn table(&self, below: &str) -> Vec<Vec<String>> {
         let (mut rows, mut heading, mut is_below) = (Vec::<Vec<String>>::new(), None, false);

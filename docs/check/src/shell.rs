@@ -1,19 +1,20 @@
-//! Shell commands as people write them into pages: with comments, prompts, variables,
-//! pipes, redirections, continued lines and loops.
+//! A minimal shell parser for the commands in the documentation. It handles comments, prompts, variables,
+//! pipes, redirections, line continuations and loops.
 
 use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// Words that may stand before a command.
+/// Shell keywords and wrappers that may precede a command.
 const BEFORE: [&str; 11] = ["do", "then", "else", "if", "while", "until", "!", "{", "time", "exec", "nohup"];
-/// Words that begin something without a command.
+/// Shell keywords and builtins that start a statement with no program to check.
 const NO_COMMAND: [&str; 7] = ["for", "done", "fi", "}", "export", "alias", "cd"];
 
-/// The commands of a script, each with its arguments; the program's folder is left out.
+/// Parses a script into commands. Each command is a program name without its directory, followed by the
+/// arguments.
 ///
 /// # Errors
-/// Says what cannot be understood.
+/// Returns a description of the first invalid or unsupported syntax.
 pub(crate) fn commands(text: &str) -> Result<Vec<Vec<String>>, &'static str> {
     let text = typed(text);
     let mut script =
@@ -22,7 +23,8 @@ pub(crate) fn commands(text: &str) -> Result<Vec<Vec<String>>, &'static str> {
     Ok(script.commands)
 }
 
-/// What was typed: where lines show a prompt, the others are output.
+/// Extracts the typed input from a terminal transcript. If any line starts with a `$ ` prompt, lines without
+/// a prompt are treated as output and dropped, unless they continue a command.
 fn typed(text: &str) -> String {
     if !text.lines().any(|line| line.starts_with("$ ")) {
         return text.to_owned();
@@ -46,7 +48,8 @@ struct Script<'a> {
 }
 
 impl Script<'_> {
-    /// Reads to the end of the text, or to what closes a substitution.
+    /// Parses commands up to the character `end`, which closes a command substitution. If `end` is `None`,
+    /// parses the rest of the input.
     fn read(&mut self, end: Option<char>) -> Result<(), &'static str> {
         let mut words = Vec::new();
         loop {
@@ -66,6 +69,8 @@ impl Script<'_> {
                 '<' | '>' => self.skip_redirection()?,
                 _ => {
                     let word = self.word()?;
+                    // A number directly before a redirection, as in `2>&1`, is a file descriptor and not an
+                    // argument.
                     let is_stream = matches!(self.rest.peek(), Some('<' | '>'))
                         && word.as_ref().is_some_and(|word| word.chars().all(|digit| digit.is_ascii_digit()));
                     words.extend(word.filter(|_| !is_stream));
@@ -86,7 +91,8 @@ impl Script<'_> {
         self.word().map(drop)
     }
 
-    /// None: there was only the end of a line that goes on.
+    /// Parses one word, removing quotes and expanding variables. Returns `None` for an empty unquoted word,
+    /// such as a line continuation.
     fn word(&mut self) -> Result<Option<String>, &'static str> {
         let (mut word, mut is_quoted) = (String::new(), false);
         while let Some(next) = self.rest.next_if(|next| !" \t\n;&|()<>".contains(*next)) {
@@ -122,7 +128,8 @@ impl Script<'_> {
         }
     }
 
-    /// After `$`: what a variable was set to, or its name; of a substitution a stand-in.
+    /// Parses the expansion after a `$`, and returns its value. An unset variable expands to `$NAME`, and a
+    /// command substitution expands to the placeholder `OUTPUT`.
     fn value(&mut self) -> Result<String, &'static str> {
         if self.rest.next_if_eq(&'(').is_some() {
             self.read(Some(')'))?;

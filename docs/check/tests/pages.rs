@@ -1,4 +1,4 @@
-//! Every link of the documentation leads somewhere, and something checks every block.
+//! Verifies that every link in the documentation resolves, and that every code block is covered by a check.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "tests, helpers included")]
 
@@ -6,7 +6,8 @@ use std::path::Path;
 
 use sojourn_docs::{Block, PROGRAMS, Page, commands, pages};
 
-/// Programs of others that operators use, and that the gate has no cluster of machines for.
+/// Third-party tools that the documentation may use unchecked, because CI has no multi-machine cluster to run
+/// them against.
 const SYSTEM_PROGRAMS: [&str; 10] = [
     "curl",
     "docker",
@@ -20,10 +21,10 @@ const SYSTEM_PROGRAMS: [&str; 10] = [
     "systemctl",
 ];
 
-/// Scripts of `deploy/` and `.ci/`, which the gate runs or checks.
+/// The scripts in `deploy/` and `.ci/` that CI runs or checks.
 const SCRIPTS: [&str; 6] = ["build", "drill", "drill-alerts", "drill-growth", "run", "scale-in"];
 
-/// Sections of TOML files that are no node's configuration.
+/// TOML sections in the documentation that are not part of the node configuration.
 const OTHER_SECTIONS: [&str; 5] = ["dependencies", "fault", "grant", "limit", "quota"];
 
 fn exists(path: &Path) -> bool {
@@ -94,7 +95,7 @@ fn something_checks_every_block() {
     }
 }
 
-/// Keys of a node's configuration must be there.
+/// Asserts that every node configuration key in a TOML block appears in the configuration reference.
 fn check_toml(block: &Block) {
     let known = Page::read("docs/reference/configuration.md").unwrap();
     let table: toml::Table = block.text.parse().unwrap_or_else(|error| panic!("{}: {error}", block.place));
@@ -134,7 +135,8 @@ fn something_checks_every_command() {
     }
 }
 
-/// What the gate does not run as it is written names things that are there.
+/// Asserts that the packages, binaries, examples and tests named in a `cargo` command exist. CI does not run
+/// these commands as written.
 fn check_cargo(words: &[String], place: &str) {
     let manifests = [
         include_str!("../../../client/Cargo.toml"),
@@ -155,7 +157,7 @@ fn check_cargo(words: &[String], place: &str) {
     }
 }
 
-/// The text of all source files below a folder.
+/// Appends the contents of all Rust files under `dir` to `source_text`, recursively.
 fn sources(folder: &Path, all: &mut String) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();

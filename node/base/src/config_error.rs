@@ -1,48 +1,48 @@
-//! What can be wrong with a configuration.
+//! The error type for configuration files.
 
-/// A configuration that cannot be used.
+/// An error in reading, parsing or validating a configuration file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read the configuration file {path}: {detail}")]
     Unreadable {
-        /// The file.
+        /// The path of the configuration file.
         path: String,
-        /// What the system said.
+        /// The operating system's error message.
         detail: String,
     },
-    /// Not TOML, an unknown field, a missing field, or a wrong type.
+    /// The file is not valid TOML, or has a field that is unknown, missing or of the wrong type.
     #[error("line {line}: {detail}")]
     Malformed {
-        /// Where, from 1.
+        /// The line number of the error, starting at 1.
         line: usize,
-        /// What.
+        /// A description of the error.
         detail: String,
     },
-    /// A value out of range.
+    /// A setting has a value that is not allowed.
     #[error("{field} is {actual}; allowed: {allowed}")]
     OutOfRange {
-        /// For example `transport.connections_max`.
+        /// The name of the setting, such as `transport.connections_max`.
         field: String,
-        /// What was given.
+        /// The value that was configured.
         actual: String,
-        /// What is allowed.
+        /// A description of the allowed values.
         allowed: String,
     },
-    /// A section that its own module refused.
+    /// A section was rejected by the module that it configures.
     #[error("{section}: {detail}")]
     Section {
-        /// For example `engine`.
+        /// The name of the section, such as `engine`.
         section: &'static str,
-        /// The module's words.
+        /// The module's error message.
         detail: String,
     },
-    /// Any of these, in a file.
+    /// Another `ConfigError`, together with the path of the file in which it occurred.
     #[error("{path}: {detail}")]
     InFile {
-        /// The file.
+        /// The path of the configuration file.
         path: String,
-        /// The error.
+        /// The message of the underlying error.
         detail: String,
     },
 }
@@ -52,7 +52,7 @@ impl ConfigError {
         Self::InFile { path: path.to_owned(), detail: self.to_string() }
     }
 
-    /// Checks a number against a range.
+    /// Checks that `actual` is in the range `min..=max`.
     pub fn check_range<T: PartialOrd + std::fmt::Display>(
         field: &str,
         actual: T,

@@ -1,4 +1,7 @@
-//! PURE. Parses the configuration and the grants: durations and sizes may have units, and errors name the key.
+//! Parses the TOML configuration and grants files. Durations and sizes may have units, and errors name the
+//! offending key.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::ops::Range;
 
@@ -8,7 +11,7 @@ use toml::de::{DeTable, DeValue};
 
 use crate::config_error::ConfigError;
 
-/// A key of a section, with the position of its value in the text.
+/// A key in a TOML section, with the byte range of its value in the text.
 struct Setting {
     section: String,
     key: String,
@@ -18,6 +21,7 @@ struct Setting {
 
 pub fn parse<T: DeserializeOwned>(text: &str) -> Result<T, ConfigError> {
     let text = replace_quantities(text)?;
+    // Parse the rewritten text again, because the replacements shift the byte offsets that errors refer to.
     let settings = settings(&text)?;
     toml::from_str(&text).map_err(|error: toml::de::Error| {
         let at = position(&error);
@@ -43,7 +47,7 @@ fn replace_quantities(text: &str) -> Result<String, ConfigError> {
     Ok(replaced + &text[copied..])
 }
 
-/// All settings, in the order of the text.
+/// Returns the settings of all sections, ordered by their position in `text`.
 fn settings(text: &str) -> Result<Vec<Setting>, ConfigError> {
     let file = DeTable::parse(text).map_err(|error| malformed(text, position(&error), error.message()))?;
     let mut settings = Vec::new();
@@ -64,7 +68,8 @@ fn settings(text: &str) -> Result<Vec<Setting>, ConfigError> {
 }
 
 impl Setting {
-    /// The value in the unit that the key names, if it is a string and the key names one.
+    /// Converts a string value such as `"30m"` to the unit in the key's name (`ms` or `bytes`). Returns
+    /// `None` if the value is not a string or the key has no unit.
     fn quantity(&self) -> Result<Option<u64>, String> {
         let Some(text) = &self.string else { return Ok(None) };
         let has_unit = |unit| self.key.split('_').any(|word| word == unit);
@@ -91,7 +96,8 @@ fn position(error: &toml::de::Error) -> usize {
     error.span().map_or(0, |span| span.start)
 }
 
-/// One line instead of the parser's excerpt, which could quote a secret.
+/// Builds a one-line error for the byte `offset` in `text`. It omits the parser's source excerpt, which could
+/// contain a secret.
 fn malformed(text: &str, at: usize, detail: &str) -> ConfigError {
     let line = text.get(..at).map_or(1, |before| 1 + before.matches('\n').count());
     ConfigError::Malformed { line, detail: detail.replace('\n', " ") }

@@ -1,13 +1,13 @@
-//! What clients may do.
+//! The `[access]` section of the configuration.
 
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// Where the grants are.
+/// Access control settings.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AccessConfig {
-    /// The file of grants. Default: empty, every client may do everything.
+    /// The path of the grants file. Default: empty, which gives every client full access.
     pub grants_file: PathBuf,
 }

@@ -1,4 +1,4 @@
-//! Limits of calls.
+//! The `[api]` section of the configuration.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,54 +8,62 @@ use sojourn_base::config_error::ConfigError;
 use sojourn_base::security::identity::valid_name;
 use sojourn_model::tokens::TokenAlgorithm;
 
-/// Limits of calls, with their defaults.
+/// Settings for request limits, the change feed and the operations port.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ApiConfig {
-    /// Take session ids minted by applications' frameworks. Default: no.
+    /// Whether clients may create sessions with their own IDs, such as IDs that a web framework generates.
+    /// Default: `false`.
     pub adopted_ids_allowed: bool,
-    /// How long a call without a deadline may take, in milliseconds.
+    /// The timeout for a request that has no deadline, in milliseconds. Default: 5,000.
     pub call_timeout_default_ms: u64,
-    /// The longest deadline that is honoured, in milliseconds; longer ones are cut to it.
+    /// The maximum request timeout, in milliseconds. Longer deadlines are reduced to this value. Default:
+    /// 60,000.
     pub call_timeout_max_ms: u64,
-    /// Calls under way on one `Pipeline` stream; the next one waits.
+    /// The maximum number of requests in flight on one `Pipeline` stream. Further requests wait. Default:
+    /// 1,024.
     pub pipeline_calls_max: usize,
-    /// Answers that are put into one message of a `Pipeline`, in bytes, before the last one.
+    /// The target size of a `Pipeline` response message, in bytes. The last response in a message may exceed
+    /// it. Default: 64 KiB.
     pub pipeline_message_bytes: usize,
-    /// Calls under way in the node that wait for something; further ones are refused.
+    /// The maximum number of requests that may be waiting in the node. Further requests are rejected.
+    /// Default: 65,536.
     pub calls_max: usize,
-    /// Ids in one `BatchGet`.
+    /// The maximum number of session IDs in one `BatchGet` request. Default: 256.
     pub batch_get_items_max: usize,
-    /// Ids that are not known here and for which other replicas are asked, a second; callers who show further
-    /// ones are told to try again. Default 1 000.
+    /// The maximum number of unknown session IDs per second that are looked up on other replicas. Further
+    /// requests for unknown IDs fail with a retryable error. Default: 1,000.
     pub lookups_per_second_max: u32,
-    /// Change feeds (`Watch`) at one time; further ones are refused. Default 256.
+    /// The maximum number of concurrent change feed streams. Further streams are rejected. Default: 256.
     pub feed_watches_max: usize,
-    /// Events that are put into one message of a feed, in bytes, before the last one. Default 64 KiB.
+    /// The target size of a change feed message, in bytes. The last event in a message may exceed it.
+    /// Default: 64 KiB.
     pub feed_message_bytes: usize,
-    /// How often a feed looks for sessions that have expired, in milliseconds. Default 5 000.
+    /// How often a change feed scans for expired sessions, in milliseconds. Default: 5,000.
     pub feed_expiry_interval_ms: u64,
-    /// How often a feed sends cursors that moved without an event, in milliseconds. Default 10 000.
+    /// How often a change feed sends cursors that have advanced without an event, in milliseconds. Default:
+    /// 10,000.
     pub feed_cursor_interval_ms: u64,
-    /// How long a stop waits for calls under way and for other nodes to take what was
-    /// written, in milliseconds. Default 5 000.
+    /// How long a graceful shutdown waits for in-flight requests to finish and for peers to receive the
+    /// latest writes, in milliseconds. Default: 5,000.
     pub drain_timeout_ms: u64,
-    /// `host:port` that answers plain HTTP with whether the node is alive (`/livez`) and takes calls
-    /// (`/readyz`). Default: empty, none does.
+    /// The `host:port` of the operations port, which serves health probes, metrics and the console over plain
+    /// HTTP. Default: empty, which disables the port.
     pub health_listen: String,
-    /// Connections to `health_listen`. A further one closes the one that has been idle longest. Default 1,024.
+    /// The maximum number of connections to the operations port. At the limit, a new connection evicts the
+    /// one that has been idle longest. Default: 1,024.
     pub http_connections_max: usize,
-    /// Further host names under which browsers may open the console. Default: none.
+    /// Additional host names that browsers may use to open the console. Default: none.
     pub console_hosts: Vec<String>,
-    /// A file with the password for the console, the page at `health_listen`. Default: empty, the page shows the
-    /// cluster and changes nothing.
+    /// The file that contains the console password. Default: empty, which makes the console read-only.
     pub console_password_file: PathBuf,
-    /// Services that may ask over HTTP whether access tokens are good, each with the file of its password.
+    /// The clients that may introspect and revoke tokens over HTTP. Maps each client name to its password
+    /// file.
     pub token_clients: BTreeMap<String, PathBuf>,
-    /// `/metrics` answers only those of them that have the role `operate`, and the console shows nothing before a login.
-    /// Default: no, both answer everybody.
+    /// Whether `/metrics` and the console require a login. If so, `/metrics` is limited to the
+    /// `token_clients` that have the `operate` role. Default: `false`.
     pub metrics_need_login: bool,
-    /// How access tokens are signed. Default `EdDSA`.
+    /// The signing algorithm for access tokens. Default: `EdDSA`.
     pub token_algorithm: TokenAlgorithm,
 }
 

@@ -4,31 +4,32 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-/// The highest value of `audit.files_max`.
+/// The highest allowed value of `audit.files_max`.
 pub const AUDIT_FILES_MAX: u32 = 10_000;
 
-/// What becomes of calls that are to be in the log while it cannot be written.
+/// What happens to audited requests while the audit log cannot be written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum OnFailure {
-    /// They are made; the log says later how many lines it lacks.
+    /// Serve the requests. The log later records how many lines were lost.
     #[default]
     Continue,
-    /// They are refused.
+    /// Reject the requests with `AUDIT_FAILED`.
     Refuse,
 }
 
-/// Where the log is, and how much of it is kept.
+/// The `[audit]` section: the audit log's location, rotation and failure handling.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct AuditConfig {
-    /// The file. Default: empty, there is none.
+    /// The path of the audit log. Default: empty, which disables audit logging.
     pub file: PathBuf,
-    /// `continue` or `refuse`. Default: `continue`.
+    /// Whether audited requests are served (`continue`) or rejected (`refuse`) while the log cannot be
+    /// written. Default: `continue`.
     pub on_failure: OnFailure,
-    /// Beyond this a new file is begun, in bytes. Default 100 MiB.
+    /// The size at which the log file is rotated, in bytes. Default: 100 MiB.
     pub file_bytes_max: u64,
-    /// Files that are kept, the newest included. Default 10.
+    /// The number of log files to keep, including the current one. Default: 10.
     pub files_max: u32,
 }
 

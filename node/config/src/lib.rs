@@ -1,4 +1,4 @@
-//! The one configuration of a node: every limit and every default, validated at start.
+//! The node's configuration file, which contains every limit and default and is validated at startup.
 
 mod access;
 mod api;
@@ -26,56 +26,57 @@ pub use node::{KeyFiles, NodeConfig};
 pub use redis::{AfterDelete, PrefixConfig, RedisConfig};
 pub use sojourn_base::config_error::ConfigError;
 
-/// Everything that can be set. A file may leave out what has a default.
+/// A node's complete configuration. A file may omit any setting that has a default.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Who the node is and where it lives.
+    /// The node's identity, addresses and data directory.
     pub node: NodeConfig,
-    /// Its certificate.
+    /// The certificate and key files for mutual TLS.
     pub tls: TlsFiles,
-    /// The cluster's key.
+    /// The files that contain the cluster key, the disk keys and the ID keys.
     pub keys: KeyFiles,
-    /// Limits of connections.
+    /// Connection and HTTP/2 limits on the gRPC port.
     #[serde(default)]
     pub transport: TransportLimits,
-    /// Limits of sessions.
+    /// Size limits and timeouts for sessions.
     #[serde(default)]
     pub session: SessionLimits,
-    /// Memory, log and checkpoints.
+    /// Settings for memory use, the replication log and checkpoints.
     #[serde(default)]
     pub engine: EngineConfig,
-    /// The disk.
+    /// Settings for the on-disk database.
     #[serde(default)]
     pub store: StoreConfig,
-    /// Between nodes: sessions.
+    /// Settings for replicating sessions between nodes.
     #[serde(default)]
     pub replication: ReplicationConfig,
-    /// Between nodes: who belongs to the cluster.
+    /// Settings for the Raft-based cluster membership.
     #[serde(default)]
     pub membership: MembershipConfig,
-    /// Limits of calls.
+    /// Request limits, the change feed and the operations port.
     #[serde(default)]
     pub api: ApiConfig,
-    /// What clients may do.
+    /// Access control for clients.
     #[serde(default)]
     pub access: AccessConfig,
-    /// The audit log.
+    /// The audit log's location, rotation and failure handling.
     #[serde(default)]
     pub audit: AuditConfig,
-    /// Redis clients.
+    /// The port for Redis clients.
     #[serde(default)]
     pub redis: RedisConfig,
-    /// Logs.
+    /// Logging and tracing.
     #[serde(default)]
     pub telemetry: TelemetryConfig,
 }
 
 impl Config {
-    /// Reads and validates a TOML file.
+    /// Reads and validates a TOML configuration file.
     ///
     /// # Errors
-    /// Names the file, and the field with what was given and what is allowed.
+    /// Fails if the file is unreadable or invalid. The error names the file, and for an invalid setting also
+    /// its value and the allowed values.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let shown = path.display().to_string();
         let text = sojourn_files::text::read(path)
@@ -84,10 +85,11 @@ impl Config {
         Ok(config)
     }
 
-    /// Parses and validates TOML.
+    /// Parses and validates a configuration in TOML, expanding `~` and environment variables.
     ///
     /// # Errors
-    /// Names the field with what was given and what is allowed.
+    /// Fails if the text is invalid. For an invalid setting, the error gives its name, its value and the
+    /// allowed values.
     pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let mut config: Self = sojourn_base::toml_file::parse(text)?;
         config.expand_home(std::env::home_dir().as_deref())?;
@@ -96,10 +98,10 @@ impl Config {
         Ok(config)
     }
 
-    /// Refuses what cannot work.
+    /// Checks that all settings are in range and consistent with each other.
     ///
     /// # Errors
-    /// Names the field with what was given and what is allowed.
+    /// Returns the first invalid setting, with its value and the allowed values.
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.node.validate()?;
         self.transport.validate()?;
@@ -115,7 +117,8 @@ impl Config {
         self.telemetry.validate()
     }
 
-    /// A complete file with every default, and examples where there is none.
+    /// Returns a complete TOML configuration with all defaults, and example values for the settings that have
+    /// no default.
     #[must_use]
     pub fn default_text() -> String {
         let example = Self {

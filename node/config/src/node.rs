@@ -1,4 +1,4 @@
-//! Who a node is and where it lives.
+//! The `[node]` and `[keys]` sections of the configuration.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -13,76 +13,85 @@ use sojourn_base::transport::PeerRoutes;
 use sojourn_net::{check_address, split_address};
 use sojourn_storage::store::DiskKeys;
 
-/// Who a node is and where it lives.
+/// A node's identity and addresses, and how it finds its cluster.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeConfig {
-    /// The cluster; in every certificate.
+    /// The name of the cluster. It must match the cluster name in every certificate.
     pub cluster_id: String,
-    /// Unique in the cluster; in the node's certificate. `$POD_NAME` stands for that environment variable.
+    /// The node's name, which must be unique in the cluster and match its certificate. A value such as
+    /// `$POD_NAME` is read from that environment variable.
     pub name: String,
-    /// In the node's certificate; may be a variable, too.
+    /// The node's region, which must match its certificate. It can be an environment variable, such as
+    /// `$REGION`.
     pub region: String,
-    /// Its availability zone, if any; may be a variable, too. Replicas go to distinct zones first.
+    /// The node's availability zone, if any. Replicas are placed in different zones where possible. It can be
+    /// an environment variable, such as `$ZONE`.
     #[serde(default)]
     pub zone: String,
-    /// `host:port` to listen at.
+    /// The `host:port` to listen on for gRPC clients and other nodes.
     pub listen: String,
-    /// `host:port` where other nodes and clients reach this node; `listen` by default.
-    /// `{name}` and `{region}` stand for the node's own.
+    /// The `host:port` that clients and other nodes use to reach this node. The placeholders `{name}` and
+    /// `{region}` expand to the node's values. Default: the value of `listen`.
     #[serde(default)]
     pub advertise: Option<String>,
-    /// Where its data is; belongs to this node alone.
+    /// The data directory. It must not be shared with another node.
     pub data_dir: PathBuf,
-    /// Its share of partitions relative to other nodes of its region, 1 to 1000. Default 1.
+    /// The node's share of partitions relative to the other nodes in its region, from 1 to 1,000. Default: 1.
     #[serde(default = "one")]
     pub weight: u32,
-    /// The name of the node that founds the cluster, the same on all nodes. It does so once more
-    /// than half of the other seeds have said that they know of no cluster; without effect later.
+    /// The name of the node that bootstraps the cluster. Set the same value on all nodes.
+    ///
+    /// That node creates the cluster once more than half of the other seeds report that they do not belong to
+    /// one. The setting has no effect after that.
     #[serde(default)]
     pub founder: Option<String>,
-    /// True on exactly one node of a new cluster, in place of `founder`: this one founds it, unless
-    /// somebody knows of the cluster; without effect later.
+    /// Whether this node bootstraps a new cluster, unless it learns of an existing one. As an alternative to
+    /// `founder`, set it on exactly one node. It has no effect once the node belongs to a cluster.
     #[serde(default)]
     pub bootstrap: bool,
-    /// How long a `bootstrap` node with an empty disk waits for word of the cluster if seeds do not
-    /// answer or there are none, before it founds one. Default 2000; 0 where no other node can exist.
+    /// How long a `bootstrap` node with an empty disk waits to hear from an existing cluster before it
+    /// creates one, in milliseconds. This applies if there are no seeds or they do not respond. Use 0 only if
+    /// no other node can exist. Default: 2,000.
     #[serde(default = "bootstrap_wait_ms")]
     pub bootstrap_wait_ms: u64,
-    /// `host:port` of nodes to join through.
+    /// The `host:port` addresses of the nodes to contact when joining the cluster.
     #[serde(default)]
     pub seeds: Vec<String>,
-    /// Addresses to use in place of advertised ones: region → name → `host:port`.
+    /// Addresses to use instead of other nodes' advertised addresses, by region and node name.
     #[serde(default)]
     pub routes: PeerRoutes,
 }
 
-/// Keys, each in a file of 32 bytes as 64 hexadecimal digits.
+/// The paths of the key files. Each file contains 32 bytes as 64 hexadecimal digits.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeyFiles {
-    /// The cluster's, the same on all nodes.
+    /// The file with the cluster key, which must be the same on all nodes.
     pub cluster_key_file: PathBuf,
-    /// That of this node's disk, which can be replaced. Default: empty, the cluster's key seals the disk.
+    /// The file with a rotatable key that encrypts this node's disk. Default: empty, which uses the cluster
+    /// key.
     #[serde(default)]
     pub disk_key_file: PathBuf,
-    /// The key that `disk_key_file` replaces, for one start. Default: empty.
+    /// The file with the old disk key during a rotation. It is needed only for the first start with the new
+    /// key. Default: empty.
     #[serde(default)]
     pub previous_disk_key_file: PathBuf,
-    /// That which ids of new sessions are hashed with and access tokens are signed with, the same on all nodes. Default:
-    /// empty, the cluster's.
+    /// The file with the key that hashes the IDs of new sessions and signs access tokens. It must be the same
+    /// on all nodes. Default: empty, which uses the cluster key.
     #[serde(default)]
     pub id_key_file: PathBuf,
-    /// Those that are known beside it: of older sessions, and the next one. Default: none.
+    /// The files with additional ID keys that are accepted during a rotation: the upcoming key, and old keys
+    /// that existing sessions still use. Default: none.
     #[serde(default)]
     pub other_id_key_files: Vec<PathBuf>,
 }
 
 impl KeyFiles {
-    /// The keys of this node's disk, if it has any of its own.
+    /// Loads this node's disk keys. Returns `None` if no disk key is configured.
     ///
     /// # Errors
-    /// A file cannot be read or holds something else.
+    /// Fails if a file is unreadable or does not contain a valid key.
     pub fn disk_keys(&self) -> Result<Option<DiskKeys>, KeyError> {
         let read = |file: &PathBuf| match file.as_os_str().is_empty() {
             true => Ok(None),
@@ -92,10 +101,10 @@ impl KeyFiles {
         Ok(current.map(|current| DiskKeys { current, previous }))
     }
 
-    /// The keys of session ids and access tokens.
+    /// Loads the keys for hashing session IDs and signing access tokens.
     ///
     /// # Errors
-    /// A file cannot be read or holds something else.
+    /// Fails if a file is unreadable or does not contain a valid key.
     pub fn id_keys(&self) -> Result<IdKeys, KeyError> {
         let cluster = ClusterKey::read(&self.cluster_key_file)?;
         let fingerprint = cluster.fingerprint();
@@ -110,40 +119,41 @@ fn one() -> u32 {
     1
 }
 
-/// Twice as long as each member pauses between two calls of a founder that it has lost.
+/// Returns the default for `bootstrap_wait_ms`. It is twice the interval at which members retry contacting a
+/// bootstrap node that they have lost.
 fn bootstrap_wait_ms() -> u64 {
     2_000
 }
 
 impl NodeConfig {
-    /// Where others reach this node.
+    /// Returns the address at which clients and other nodes reach this node.
     #[must_use]
     pub fn advertised(&self) -> &str {
         self.advertise.as_deref().unwrap_or(&self.listen)
     }
 
-    /// The host in the advertised address, without the brackets of an IPv6 address.
+    /// Returns the host of the advertised address, without the brackets of an IPv6 address.
     #[must_use]
     pub fn advertised_host(&self) -> &str {
         split_address(self.advertised()).map_or(self.advertised(), |(host, _)| host)
     }
 
-    /// Whether the advertised address stands for every address of this machine, as `0.0.0.0`
-    /// does: to others it is no address at all.
+    /// Returns whether the advertised address is a wildcard such as `0.0.0.0`, which other machines cannot
+    /// connect to.
     #[must_use]
     pub fn advertises_any_address(&self) -> bool {
         let host = split_address(self.advertised()).map(|(host, _)| host.parse::<IpAddr>());
         matches!(host, Some(Ok(host)) if host.is_unspecified())
     }
 
-    /// Whether it founds the cluster if its disk is empty.
+    /// Returns whether this node bootstraps the cluster when its disk is empty.
     #[must_use]
     pub fn founds(&self) -> bool {
         self.bootstrap || self.founder.as_ref() == Some(&self.name)
     }
 
-    /// How long it waits for word of the cluster before it founds one though too few seeds have
-    /// answered; none: for ever.
+    /// Returns how long this node waits to hear from an existing cluster before it bootstraps one without a
+    /// majority of its seeds. `None` means that it waits indefinitely.
     #[must_use]
     pub fn bootstrap_wait(&self) -> Option<Duration> {
         let has_others = self.seeds.iter().any(|seed| seed != self.advertised());
@@ -151,13 +161,13 @@ impl NodeConfig {
         (self.founder.is_none() || !has_others).then_some(wait)
     }
 
-    /// Takes over environment variables that `name`, `region` and `zone` stand for, and puts the first two where `advertise` leaves
-    /// room for them, so that all nodes can have one file.
+    /// Expands environment variables in `name`, `region` and `zone`, and then the `{name}` and `{region}`
+    /// placeholders in `advertise`. This lets all nodes share one configuration file.
     pub(super) fn fill_in(&mut self, variable: impl Fn(&str) -> Option<String>) -> Result<(), ConfigError> {
         for (field, value) in
             [("node.name", &mut self.name), ("node.region", &mut self.region), ("node.zone", &mut self.zone)]
         {
-            // No name begins like this.
+            // This is unambiguous, because a valid name cannot start with `$`.
             let Some(named) = value.strip_prefix('$') else { continue };
             *value =
                 variable(named).filter(|set| !set.is_empty()).ok_or_else(|| ConfigError::OutOfRange {
@@ -172,7 +182,7 @@ impl NodeConfig {
         Ok(())
     }
 
-    /// What its certificate must say.
+    /// Returns the identity that this node's certificate must contain.
     #[must_use]
     pub fn identity(&self) -> PeerIdentity {
         PeerIdentity::Node { name: self.name.clone(), region: self.region.clone() }
@@ -235,7 +245,7 @@ fn address(field: &str, value: &str) -> Result<(), ConfigError> {
     check_address(value).or_else(|allowed| out_of_range(false, field, value, &allowed))
 }
 
-/// An address that others are to connect to.
+/// Validates an address that others connect to, which therefore must have a nonzero port.
 pub(super) fn reachable(field: &str, value: &str) -> Result<(), ConfigError> {
     address(field, value)?;
     let has_port = split_address(value).is_some_and(|(_, port)| port > 0);

@@ -1,4 +1,4 @@
-//! The files that the configuration names.
+//! Lists the password files in the configuration, and expands `~` in all configured paths.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,7 +8,8 @@ use sojourn_base::security::PasswordFile;
 use super::{Config, ConfigError};
 
 impl Config {
-    /// The password files of Redis users. The common one has the empty name.
+    /// Returns the Redis password files by user name. The file in `redis.password_file` is stored under the
+    /// empty name.
     pub fn redis_passwords(&self) -> BTreeMap<String, PasswordFile> {
         let mut files = by_user("redis.users", &self.redis.users);
         files.extend(unnamed("redis.password_file", &self.redis.password_file));
@@ -19,15 +20,16 @@ impl Config {
         by_user("api.token_clients", &self.api.token_clients)
     }
 
-    /// At most one file, with the empty name.
+    /// Returns the console's password file under the empty user name, or an empty map if none is configured.
     pub fn console_passwords(&self) -> BTreeMap<String, PasswordFile> {
         unnamed("api.console_password_file", &self.api.console_password_file)
     }
 
-    /// Expands `~`, as a shell would.
+    /// Expands a leading `~` in every configured path to the `home` directory.
     pub(super) fn expand_home(&mut self, home: Option<&Path>) -> Result<(), ConfigError> {
         for (field, path) in self.paths() {
-            // Earlier releases created a directory that is literally named `~`. Its data must keep opening.
+            // Leave an existing path unchanged: earlier releases created a directory that is literally named
+            // `~`, and its data must remain usable.
             if !path.as_os_str().as_encoded_bytes().starts_with(b"~") || path.exists() {
                 continue;
             }

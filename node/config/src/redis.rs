@@ -1,4 +1,4 @@
-//! Sessions over the protocol of Redis.
+//! The `[redis]` section of the configuration.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,58 +8,65 @@ use serde::{Deserialize, Serialize};
 use sojourn_base::config_error::ConfigError;
 use sojourn_base::security::identity::valid_name;
 
-/// Where Redis clients are answered, and how.
+/// Settings for the port that serves Redis clients.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct RedisConfig {
-    /// `host:port` for Redis clients. Default: empty, there is none.
+    /// The `host:port` to listen on for Redis clients. Default: empty, which disables the port.
     pub listen: String,
-    /// The `host:port` that Sentinel discovery returns for this node. Default: empty, the address that the client reached.
+    /// The `host:port` that Sentinel discovery returns for this node. Default: empty, which returns the
+    /// address that the client connected to.
     pub advertise: String,
     /// The master name that Sentinel clients ask for. Default: `mymaster`.
     pub sentinel_master_name: String,
-    /// The namespace of the sessions; database 1 has that of this name and `.1`, and so on. Default: `redis`.
+    /// The namespace that stores Redis database 0. Other databases append their number, as in `redis.1`.
+    /// Default: `redis`.
     pub namespace: String,
-    /// Speak TLS, with the node's certificate. Clients need none. Default: no.
+    /// Whether the port uses TLS with the node's certificate. Clients do not need a certificate. Default:
+    /// `false`.
     pub tls: bool,
-    /// A file with the password that clients must give. Default: empty, they need none.
+    /// The file that contains the default user's password. Default: empty. If `users` is empty too, clients
+    /// need no password.
     pub password_file: PathBuf,
-    /// Users with a password of their own, each with the file that has it. Default: none.
+    /// Named Redis users. Maps each user name to its password file. Default: none.
     pub users: BTreeMap<String, PathBuf>,
-    /// Connections at one time; further ones are refused. Default 10 000.
+    /// The maximum number of concurrent Redis connections. Further connections are rejected. Default: 10,000.
     pub connections_max: usize,
-    /// How libraries use their keys, where that is not known or other than usual.
+    /// Rules for key prefixes, which add to or override the built-in rules for session libraries.
     #[serde(rename = "prefix", skip_serializing_if = "Vec::is_empty")]
     pub prefixes: Vec<PrefixConfig>,
 }
 
-/// How the keys of one library are used. What is left out is as it is known of the library.
+/// A `[[redis.prefix]]` entry, which configures the keys with one prefix. Omitted settings fall back to the
+/// built-in rule for the keys' session library.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct PrefixConfig {
-    /// What the keys begin with.
+    /// The key prefix to which this entry applies.
     pub starts_with: String,
-    /// Whether a key lives again that is written after its end.
+    /// The logout rule, which decides whether a deleted key can be written again.
     pub after_delete: Option<AfterDelete>,
-    /// Values are JSON objects: of each, requests and regions change the members one by one.
+    /// Whether the values are JSON objects whose top-level fields are merged individually after concurrent
+    /// writes.
     pub json: Option<bool>,
-    /// The field with the user's name, and after dots the way to it in JSON or in objects of Java; empty: none has it.
+    /// The session field that contains the user name. Use dots for a field that is nested in JSON or in a
+    /// serialized Java object. An empty string means that there is no such field.
     pub principal: Option<String>,
-    /// `SCAN` and `KEYS` give the keys back. For that each session keeps the name of its key, which holds its id.
-    /// Default: no.
+    /// Whether `SCAN` and `KEYS` return these keys. This requires storing each key's name, which contains its
+    /// session ID. Default: `false`.
     pub listed: bool,
 }
 
-/// Whether a key lives again that is written after it was deleted or has expired.
+/// The logout rule, which decides whether a key can be written again after it was deleted or has expired.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AfterDelete {
-    /// Always, as with Redis.
+    /// A write always recreates the key, as in Redis.
     #[default]
     Always,
-    /// Unless the request that writes it has read it before its end.
+    /// A write recreates the key, unless the writer read the key before it was deleted.
     IfSeenAbsent,
-    /// Never: the library makes a new key.
+    /// A write never recreates the key. This suits libraries that generate a new key for every session.
     Never,
 }
 
@@ -86,7 +93,7 @@ impl RedisConfig {
 
     pub(super) fn validate(&self) -> Result<(), ConfigError> {
         let is_name = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_.-".contains(c);
-        // Room for the number of a database.
+        // Namespace names can have 64 characters. Leave room for the database number suffix.
         if !(1..=60).contains(&self.namespace.len()) || !self.namespace.chars().all(is_name) {
             return Err(invalid("redis.namespace", &self.namespace, "1 to 60 characters from [a-z0-9_.-]"));
         }

@@ -46,7 +46,7 @@ fn the_documentation_has_every_key_with_its_default() {
         let printed: BTreeMap<_, _> =
             keys.map(|(key, value)| (format!("`{key}`"), format!("`{value}`"))).collect();
         let shown = page.table(section).into_iter().map(|row| (row[0].clone(), row[1].clone()));
-        // The first takes the place of `bootstrap`, which is printed; the second is printed only if it is set.
+        // These two keys are documented but not printed, because they are unset by default.
         let shown = shown.filter(|(key, _)| !["`founder`", "`crl_file`"].contains(&key.as_str()));
         assert_eq!(shown.collect::<BTreeMap<_, _>>(), printed, "docs/reference/configuration.md, {section}");
     }

@@ -1,5 +1,7 @@
-//! Reads text files, PEM files and quantities in the forms that editors and secret stores produce. Nodes, the client
-//! library and the CLI share it. No error contains any of a file's content, because the file may be a secret.
+//! Reads text files, PEM files and quantities in the forms that editors and secret stores produce.
+//!
+//! Nodes, the client library and the CLI share this crate. Errors never quote a file's content, because the
+//! file may be a secret.
 
 pub mod pem;
 pub mod quantity;

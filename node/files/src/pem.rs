@@ -1,7 +1,8 @@
-//! PEM text (RFC 7468).
+//! A tolerant parser for PEM text (RFC 7468).
 //!
-//! The parser of rustls silently skips a block whose first line is indented or has a BOM, and its errors quote the
-//! input. This one finds the markers anywhere, and reads a block whatever has happened to its line breaks.
+//! The rustls parser silently skips a block whose first line is indented or has a byte order mark, and its
+//! errors quote the input. This parser finds the markers anywhere, and reads a block even if its line breaks
+//! were changed or lost.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,37 +13,37 @@ use zeroize::Zeroizing;
 
 const BEGIN: &str = "-----BEGIN ";
 const DASHES: &str = "-----";
-/// `-----BEGIN` in base64, as `kubectl get secret` prints it.
+/// The start of a PEM block after base64 encoding, which is how `kubectl get secret` prints PEM files.
 const BEGIN_IN_BASE64: &str = "LS0tLS1CRUdJT";
 
-/// Why PEM text cannot be used.
+/// The reason that PEM text cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PemError {
-    /// There is no block of the expected kind.
+    /// The text contains no block of the expected kind, which the value names.
     #[error("it contains no PEM {0}; if it is DER or PKCS #12, convert it to PEM with openssl")]
     Missing(&'static str),
-    /// The whole text was encoded once more.
+    /// The whole PEM text is base64-encoded.
     #[error("it is base64-encoded PEM; decode it with `base64 -d`")]
     Base64Encoded,
-    /// The text is in an encoding that cannot be detected reliably.
+    /// The text is UTF-16 without a byte order mark.
     #[error("it is UTF-16 without a byte order mark; save it as UTF-8")]
     Utf16,
-    /// A block, counted from 1, has no end marker or is not base64.
+    /// A block has no end marker or is not valid base64. The value is the block's number, starting at 1.
     #[error("PEM block {0} is truncated or corrupt")]
     Corrupt(usize),
-    /// The key needs a passphrase.
+    /// The private key is encrypted with a passphrase.
     #[error("the private key is encrypted; decrypt it with `openssl pkey -in FILE -out NEW_FILE`")]
     Encrypted,
-    /// OpenSSL's certificate format with trust settings.
+    /// The certificate is in OpenSSL's `TRUSTED CERTIFICATE` format, which is not supported.
     #[error("it contains a TRUSTED CERTIFICATE; convert it with `openssl x509 -in FILE -out NEW_FILE`")]
     TrustedCertificate,
-    /// The key belongs to a later certificate of the chain.
+    /// The private key matches a certificate in the chain, but not the first certificate.
     #[error(
         "the certificate chain is in the wrong order; put the leaf certificate first, followed by the \
          intermediate CAs"
     )]
     ReversedChain,
-    /// The key belongs to no certificate of the chain.
+    /// The private key matches no certificate in the chain.
     #[error("the private key does not match the certificate")]
     KeyMismatch,
     /// The key or the certificate cannot be parsed.
@@ -52,10 +53,10 @@ pub enum PemError {
     Unsupported,
 }
 
-/// All certificates, in order.
+/// Parses all certificates in `text`, in order.
 ///
 /// # Errors
-/// There is none, or a block is unusable.
+/// Fails if `text` contains no certificate, or if a block is corrupt or unsupported.
 pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, PemError> {
     find(text, "certificate", |label, der| match label {
         "CERTIFICATE" => Ok(Some(der.to_vec().into())),
@@ -64,18 +65,18 @@ pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, PemError
     })
 }
 
-/// All certificate revocation lists, in order.
+/// Parses all certificate revocation lists in `text`, in order.
 ///
 /// # Errors
-/// There is none, or a block is unusable.
+/// Fails if `text` contains no revocation list, or if a block is corrupt.
 pub fn revocation_lists(text: &str) -> Result<Vec<CertificateRevocationListDer<'static>>, PemError> {
     find(text, "CRL", |label, der| Ok((label == "X509 CRL").then(|| der.to_vec().into())))
 }
 
-/// The first private key.
+/// Parses the first private key in `text`.
 ///
 /// # Errors
-/// There is none, or a block is unusable.
+/// Fails if `text` contains no private key, if a key is encrypted, or if a block is corrupt.
 pub fn private_key(text: &str) -> Result<PrivateKeyDer<'static>, PemError> {
     let keys = find(text, "private key", |label, der| match label {
         "PRIVATE KEY" => Ok(Some(PrivateKeyDer::Pkcs8(der.to_vec().into()))),
@@ -84,13 +85,14 @@ pub fn private_key(text: &str) -> Result<PrivateKeyDer<'static>, PemError> {
         "ENCRYPTED PRIVATE KEY" => Err(PemError::Encrypted),
         _ => Ok(None),
     });
+    // `parse_blocks` never returns an empty list, so this cannot panic.
     Ok(keys?.swap_remove(0))
 }
 
-/// Pairs a key with its certificate chain.
+/// Pairs a private key with its certificate chain.
 ///
 /// # Errors
-/// The key is not that of the first certificate.
+/// Fails if the key does not match the first certificate, or if the key or certificate is unsupported.
 pub fn certified_key(
     chain: &[CertificateDer<'static>],
     key: &PrivateKeyDer<'_>,
@@ -106,7 +108,8 @@ pub fn certified_key(
     })
 }
 
-/// The items that `parse` makes of the blocks. There is at least one.
+/// Calls `parse` with the label and DER bytes of each PEM block, and collects the results. Fails if there are
+/// no results.
 fn find<T>(
     text: &str,
     kind: &'static str,
@@ -123,6 +126,8 @@ fn find<T>(
             rest.split_once(&format!("-----END {label}{DASHES}")).ok_or(PemError::Corrupt(number))?;
         // RFC 1421 headers mark OpenSSL's traditional encrypted keys.
         if body.contains("Proc-Type:") {
+            // `parse` rejects this label only if it is looking for a private key. Other callers skip the
+            // block.
             parse("ENCRYPTED PRIVATE KEY", &[])?;
             continue;
         }
@@ -136,7 +141,8 @@ fn find<T>(
     }
 }
 
-/// JSON and environment variables turn line breaks into the two characters `\n`.
+/// Decodes the base64 body of a PEM block. Ignores whitespace, and also the escapes `\n` and `\r`, which JSON
+/// and environment variables substitute for line breaks.
 fn decode(body: &str) -> Option<Zeroizing<Vec<u8>>> {
     let mut digits = Zeroizing::new(String::with_capacity(body.len()));
     digits.extend(body.split(r"\n").flat_map(|line| line.split(r"\r")).flat_map(str::split_whitespace));

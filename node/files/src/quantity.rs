@@ -1,8 +1,9 @@
-//! Durations, sizes, bandwidths and counts with units, for flags and configuration files. Errors list the units.
+//! Parses durations, sizes, bandwidths and counts in flags and configuration files. Error messages list the
+//! accepted units.
 
 use std::time::Duration;
 
-/// "40ms", "1.5s", "30m", "12h", "7d".
+/// Parses a duration such as `40ms`, `1.5s`, `30m`, `12h` or `7d`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let (number, unit) = split(text);
     let unit_s = match unit {
@@ -18,7 +19,8 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     Duration::try_from_secs_f64(value * unit_s).map_err(|_| "the duration is out of range".into())
 }
 
-/// "100mbit", "1gbit", "500kbit", in bits a second; the result is bytes a second.
+/// Parses a bandwidth in bits per second, such as `500kbit`, `100mbit` or `1gbit`, and returns bytes per
+/// second.
 pub fn parse_bandwidth(text: &str) -> Result<u64, String> {
     let (number, unit) = split(text);
     let unit_bits = match unit {
@@ -38,7 +40,7 @@ pub fn parse_bandwidth(text: &str) -> Result<u64, String> {
     Ok(bytes as u64)
 }
 
-/// "1048576", "64MiB", "1GB", in bytes.
+/// Parses a size such as `1048576`, `64MiB` or `1GB`, and returns the number of bytes.
 pub fn parse_bytes(text: &str) -> Result<u64, String> {
     let (number, unit) = split(text);
     let unit_bytes: u64 = match unit {
@@ -59,7 +61,7 @@ pub fn parse_bytes(text: &str) -> Result<u64, String> {
     value.checked_mul(unit_bytes).filter(|bytes| *bytes > 0).ok_or_else(|| "the size is out of range".into())
 }
 
-/// "2000", "20k", "1.5M".
+/// Parses a count such as `2000`, `20k` or `1.5M`.
 pub fn parse_count(text: &str) -> Result<u64, String> {
     let (number, unit) = split(text);
     let times = match unit {

@@ -1,4 +1,4 @@
-//! Text files in UTF-8 or UTF-16, with or without a byte order mark (BOM).
+//! Reads text files in UTF-8, or in UTF-16 with a byte order mark (BOM).
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
@@ -6,27 +6,29 @@ use std::path::Path;
 
 use zeroize::Zeroizing;
 
-/// Large enough for a CRL with a million entries.
+/// The maximum file size. It is large enough for a certificate revocation list with a million entries.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
-/// Reads a file as text, without its BOM.
+/// Reads a file as text, and strips its byte order mark.
 ///
 /// # Errors
-/// The file is unreadable, too large, or not text.
+/// Fails if the file is unreadable, too large, or not text.
 pub fn read(path: &Path) -> io::Result<Zeroizing<String>> {
     decode(&read_bytes(path)?)
 }
 
-/// Reads a PEM file. Tools write comments between its blocks in any encoding, so invalid UTF-8 is no error.
+/// Reads a PEM file as text. Invalid UTF-8 is tolerated, because tools write comments between PEM blocks in
+/// any encoding.
 ///
 /// # Errors
-/// The file is unreadable or too large.
+/// Fails if the file is unreadable or too large.
 pub fn read_pem(path: &Path) -> io::Result<Zeroizing<String>> {
     let bytes = read_bytes(path)?;
     Ok(decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned().into()))
 }
 
-/// A path for error messages. It is hidden if it looks like a secret that was pasted in place of a file name.
+/// Formats a path for an error message. Hides the path if it looks like a secret that was pasted instead of a
+/// file name.
 #[must_use]
 pub fn display_path(path: &Path) -> String {
     let text = path.display().to_string();
@@ -36,7 +38,7 @@ pub fn display_path(path: &Path) -> String {
 
 fn read_bytes(path: &Path) -> io::Result<Zeroizing<Vec<u8>>> {
     let file = File::open(path)?;
-    // A buffer that grows would leave copies of a secret behind.
+    // Allocate the full size up front, because a reallocation would leave copies of a secret in freed memory.
     let mut bytes =
         Zeroizing::new(Vec::with_capacity(file.metadata()?.len().min(FILE_BYTES_MAX) as usize + 1));
     if file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)? as u64 > FILE_BYTES_MAX {

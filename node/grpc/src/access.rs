@@ -1,4 +1,4 @@
-//! Which grant each request needs, and what of a response its client may see.
+//! Defines the grant that each gRPC request requires, and filters responses by the client's grants.
 
 use futures::stream::{self, Stream, StreamExt};
 use sojourn_proto::{directory, export, feed, session, token};
@@ -8,14 +8,16 @@ use tonic::Status;
 
 use super::status::Failure;
 
-/// A request that the service runs only with a permit.
+/// A gRPC request that must be authorized before the service runs it.
 pub(super) trait RequiresGrant {
+    /// Authorizes this request for `caller`, and returns the permit that the service requires.
+    ///
     /// # Errors
-    /// The client has no grant for the request, or exceeds its rate limit.
+    /// Fails if the client has no grant for the request, or exceeds its rate limit.
     fn permit(&self, caller: &Caller) -> Result<Permit<'static>, Failure>;
 }
 
-/// Ends a stream with `NOT_GRANTED` once its grant is removed. No message follows the removal.
+/// Ends a stream with `NOT_GRANTED` when the client's grant is removed. No message is sent after the removal.
 pub(super) fn while_granted<T>(
     messages: impl Stream<Item = Result<T, Status>>,
     permit: Permit<'static>,
@@ -23,6 +25,7 @@ pub(super) fn while_granted<T>(
     stream::try_unfold(
         (Box::pin(messages), Box::pin(permit.revoked())),
         |(mut messages, mut revoked)| async {
+            // `biased` checks for the removal first, so a message that is already available cannot follow it.
             let message = tokio::select! {
                 biased;
                 denial = &mut revoked => return Err(denial.into_status()),
@@ -33,9 +36,9 @@ pub(super) fn while_granted<T>(
     )
 }
 
-/// An answer that may name what is not every client's business.
+/// A response that may mention namespaces which the client is not allowed to see.
 pub(super) trait Seen: Sized {
-    /// Without what the client has no grant for.
+    /// Removes the namespaces for which the caller has no grant.
     fn seen_by(self, _: &Caller) -> Self {
         self
     }
@@ -69,7 +72,8 @@ with_role! {
     "/sojourn.export.v1.ExportService/Import": export::v1::ImportRequest;
 }
 
-/// These name no namespace: any client with a grant may call them, and [`Seen`] filters the response.
+/// Implements `RequiresGrant` for requests that name no namespace. Any client with a grant may send them, and
+/// [`FilterByGrants`] filters the response.
 macro_rules! without_role {
     ($($method:literal: $request:ty;)*) => {$(
         impl RequiresGrant for $request {

@@ -1,4 +1,4 @@
-//! How many sessions live here, by namespace.
+//! Counts the sessions that this node stores, and reports its disk usage.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,55 +11,62 @@ use sojourn_storage::store::Store;
 use super::handler::Handler;
 use super::status::Failure;
 
-/// Records that one count looks at.
+/// The maximum number of records that one count scans.
 const RECORDS_MAX: usize = 4_096;
 
-/// Records read in one go.
+/// The number of records that are read from the engine in one batch.
 const SCAN_RECORDS: usize = 256;
 
-/// For how long the sessions of the node are counted: whoever asks how it is has an answer soon, however busy it is.
+/// The time budget for counting the node's live sessions. It keeps status requests fast even when the node is
+/// busy.
 const COUNT_MAX: Duration = Duration::from_millis(50);
 
-/// What was counted in a partition.
+/// The record counts from scanning all or part of a partition.
 #[derive(Debug, Default)]
 pub(super) struct Census {
-    /// Records that live, by namespace. In the global partition these are principals and policies.
+    /// The number of live records in each namespace. In the global partition, the records are principals and
+    /// policies.
     pub(super) live: BTreeMap<String, u64>,
-    /// The other records, by namespace.
+    /// The number of records in each namespace that are not live, such as expired and revoked sessions.
     pub(super) ended: BTreeMap<String, u64>,
-    /// Where to go on; none: nothing is left.
+    /// The key after which the next scan continues, or `None` if the scan reached the end of the partition.
     pub(super) rest_after: Option<Key>,
     looked_at: usize,
 }
 
 impl Handler {
-    /// What a node has on its disk, and what still fits there, asked for where waiting for it holds nobody up; 0 and
-    /// none if it cannot be told.
+    /// Returns the node's used and free disk space in bytes, or 0 and `None` respectively if a value is
+    /// unavailable. The query runs on a blocking thread, so it does not stall other tasks.
     pub(super) async fn disk_bytes(&self, store: &Arc<dyn Store>) -> (u64, Option<u64>) {
         let store = store.clone();
         let ask = move || (store.disk_bytes().unwrap_or_default(), store.free_bytes().unwrap_or_default());
         self.coordinator.env.spawn.run_blocking(ask).await.unwrap_or_default()
     }
 
-    /// Counts in one partition, from a key on, until enough records have been looked at.
+    /// Counts up to `SCANNED_RECORDS_MAX` records in `partition`, starting after the key `after`.
     ///
     /// # Errors
-    /// The disk fails, or the time is not certain.
+    /// Fails if the disk cannot be read or the clock cannot be trusted.
     pub(super) async fn count(&self, partition: Partition, after: Option<Key>) -> Result<Census, Failure> {
         self.count_some(partition, after, RECORDS_MAX).await
     }
 
-    /// How many sessions live in the partitions that this node serves. With more than [`RECORDS_MAX`] records, or
-    /// than can be looked at within [`COUNT_MAX`], it is reckoned from those: which key a record has says nothing of it.
+    /// Returns the number of live sessions in the partitions that this node serves.
+    ///
+    /// If there are more than [`SCANNED_RECORDS_MAX`] records, or scanning them exceeds
+    /// [`COUNT_TIME_BUDGET`], the result is extrapolated from the scanned records. They are an unbiased
+    /// sample, because keys are hashes.
     ///
     /// # Errors
-    /// The disk fails, or the time is not certain.
+    /// Fails if the disk cannot be read or the clock cannot be trusted.
     pub(super) async fn live_sessions(&self) -> Result<u64, Failure> {
         let partitions = (0..=u16::MAX).map(Partition).take(self.coordinator.partition_count as usize);
         let (mut live, mut looked_at, mut records) = (0, 0, 0);
         let ends = self.coordinator.env.clock.monotonic() + COUNT_MAX;
         for partition in partitions.filter(|partition| self.coordinator.router.is_here(*partition)) {
             records += self.coordinator.engine.records(partition);
+            // Keep scanning past the deadline while the sample is empty, because there would be nothing to
+            // extrapolate from.
             if looked_at == 0 || looked_at < RECORDS_MAX && self.coordinator.env.clock.monotonic() < ends {
                 let census = self.count_some(partition, None, RECORDS_MAX - looked_at).await?;
                 live += census.live.values().sum::<u64>();

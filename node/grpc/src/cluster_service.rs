@@ -1,4 +1,5 @@
-//! `sojourn.cluster.v1.ClusterService`: the cluster as this node sees it.
+//! Implements `sojourn.cluster.v1.ClusterService`: node status, membership, the partition layout and node
+//! changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -25,15 +26,15 @@ use super::keep_alive::keep_alive;
 use super::status::{Failure, Reason};
 use super::timeout;
 
-/// Which keys the node has, without the keys.
+/// Describes which keys the node uses, for status responses. It contains no key material.
 #[derive(Clone)]
 pub(super) struct KeysInUse {
     pub(super) disk_key: pb::DiskKey,
-    /// That for new sessions first.
+    /// The fingerprints of the node's ID keys. The key that is used for new sessions comes first.
     pub(super) id_key_fingerprints: Vec<String>,
 }
 
-/// The service.
+/// The implementation of the gRPC `ClusterService`.
 pub(super) struct Cluster {
     pub(super) handler: Arc<Handler>,
     pub(super) members: Members,
@@ -42,12 +43,12 @@ pub(super) struct Cluster {
     logs: Option<Arc<Logs>>,
     stopping: CancellationToken,
     keys: KeysInUse,
-    /// By the monotonic clock.
+    /// When the service was created, on the monotonic clock.
     started: Duration,
 }
 
 impl Cluster {
-    /// Watches end when `stopping` is cancelled.
+    /// Creates the service. `WatchLayout` streams end when `stopping` is canceled.
     #[must_use]
     pub(super) fn new(
         handler: Arc<Handler>,
@@ -81,8 +82,8 @@ impl Cluster {
         held.map(digest).collect()
     }
 
-    /// About how many bytes the records of each digest have. Where too few are in memory to tell they
-    /// are taken to be as large as those of other partitions.
+    /// Estimates the total record size, in bytes, of each partition in `digests`. If a partition has too few
+    /// records in memory for an estimate, the average record size of the other partitions is used.
     fn digest_bytes(&self, digests: &[pb::PartitionDigest]) -> Vec<u64> {
         let partition =
             |digest: &pb::PartitionDigest| Partition(u16::try_from(digest.partition).unwrap_or(u16::MAX));
@@ -146,7 +147,7 @@ impl ClusterService for Cluster {
             condition::not_ready_reasons(handler, &membership, self.stopping.is_cancelled());
         let key = membership.keys.get(&handler.coordinator.router.own());
         let digests = if include_digests { self.digests(&membership) } else { Vec::new() };
-        // What cannot be read from the disk is not told.
+        // If the Raft log cannot be read from disk, report zeros instead of failing the request.
         let (raft_log_term, raft_log_index) = self.members.log_end().await.unwrap_or_default();
         let (disk_bytes, disk_free_bytes) = handler.disk_bytes(&self.store).await;
         Ok(Response::new(pb::GetStatusResponse {
@@ -230,14 +231,15 @@ impl ClusterService for Cluster {
                 let layout = layout(&membership);
                 let places = layout.nodes.iter().map(|node| (node.replica_id, node.address.clone()));
                 let places: Vec<(u32, String)> = places.collect();
-                // A node says where it is before the cluster has agreed on it, and clients go by the epoch.
+                // Compare both the addresses and the epoch. A node announces its new address before Raft
+                // commits it, and clients use the epoch to decide which layout is newer.
                 let versions = (layout.version, layout.next_version, layout.epoch);
                 let seen = (versions, layout.unsynced_replica_ids.clone(), places);
                 let changed = last.as_ref() != Some(&seen);
                 last = Some(seen);
                 std::future::ready(changed.then_some(Ok(layout)))
             });
-        // To clients a layout that they know is no news.
+        // Resend the current layout as the keepalive message. Clients ignore a layout that they already have.
         let latest = self.handler.clone();
         let changes = keep_alive(changes, move || Ok(layout(&latest.coordinator.router.membership())));
         let until_stopped = changes.take_until(self.stopping.clone().cancelled_owned());
@@ -317,6 +319,7 @@ fn unsynced(membership: &Membership) -> Vec<u32> {
 fn layout(membership: &Membership) -> pb::Layout {
     let regions = membership.layout.session_partitions().flat_map(BTreeMap::values);
     let serving: BTreeSet<ReplicaId> = regions.flatten().copied().collect();
+    // A draining node stays in the list while the current layout still assigns it a partition.
     let takes_calls = |node: &&Node| node.state == NodeState::Active || serving.contains(&node.replica);
     let replicas = |regions: &sojourn_model::placement::RegionReplicas| pb::PartitionReplicas {
         replica_ids: regions.values().flatten().map(|replica| replica.0.into()).collect(),

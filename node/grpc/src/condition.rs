@@ -1,4 +1,4 @@
-//! What keeps a node from taking calls, and what is wrong though it takes them, for people.
+//! Builds the human-readable not-ready reasons and warnings in a node's status.
 
 use sojourn_base::security::{KeyFingerprint, NodeTls, WARNING_DAYS};
 use sojourn_membership::{Membership, Node, NodeState};
@@ -6,7 +6,7 @@ use sojourn_model::session::ReplicaId;
 
 use super::handler::Handler;
 
-/// Why a node does not take calls; empty if it does.
+/// Returns the reasons why the node is not ready to serve traffic. The list is empty if the node is ready.
 pub(super) fn not_ready_reasons(handler: &Handler, membership: &Membership, stops: bool) -> Vec<String> {
     let mut reasons = Vec::new();
     let company = handler.replication.company().borrow().clone();
@@ -43,7 +43,7 @@ pub(super) fn not_ready_reasons(handler: &Handler, membership: &Membership, stop
     reasons
 }
 
-/// What is wrong though a node takes calls.
+/// Returns warnings about problems that do not prevent the node from serving traffic.
 pub(super) fn warnings(handler: &Handler, membership: &Membership, tls: &NodeTls) -> Vec<String> {
     let company = handler.replication.company().borrow().clone();
     let alone = (!company.missing.is_empty()).then(|| {

@@ -1,4 +1,4 @@
-//! When a stream of calls ends although its caller goes on.
+//! Closes request streams gracefully during shutdown, even if the client keeps them open.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -10,23 +10,26 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
-/// How long no call must have come on a stream before a node that stops ends it. Callers stay away
-/// for longer once a call was refused (`retry_after_ms` of `NOT_READY`), and what they had sent before
-/// is here by then: so the end crosses no call on its way.
+/// How long a stream must be idle before a stopping node closes it.
+///
+/// After a rejection, clients back off for longer than this (the `retry_after_ms` of `NOT_READY`), and their
+/// earlier requests have arrived by then. The close therefore does not race with a request in transit.
 const QUIET: Duration = Duration::from_millis(250);
 
-/// What all streams of calls of a node end by.
+/// The shutdown signals that all request streams of a node share.
 #[derive(Clone, Debug, Default)]
 pub struct Endings {
-    /// The node stops: calls are refused, and a stream ends once it is quiet.
+    /// Canceled in the first phase of shutdown. New requests are rejected, and each stream closes after a
+    /// short idle period.
     pub stopping: CancellationToken,
-    /// After that: a stream ends as soon as all calls that were taken have their answers.
+    /// Canceled in the second phase of shutdown. Each stream closes as soon as it has responded to all
+    /// accepted requests.
     pub closing: CancellationToken,
     open: TaskTracker,
 }
 
 impl Endings {
-    /// For one more stream.
+    /// Registers a new stream, and returns the listener that tells it when to close.
     pub(super) fn of_stream(&self) -> Ending {
         Ending {
             stopping: Box::pin(self.stopping.clone().cancelled_owned()),
@@ -36,14 +39,14 @@ impl Endings {
         }
     }
 
-    /// Waits until no stream is open.
+    /// Waits until all registered streams have closed.
     pub(super) async fn all(&self) {
         self.open.close();
         self.open.wait().await;
     }
 }
 
-/// When one stream ends.
+/// Tells one request stream when to close during shutdown.
 pub(super) struct Ending {
     stopping: Pin<Box<WaitForCancellationFutureOwned>>,
     closing: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -52,12 +55,13 @@ pub(super) struct Ending {
 }
 
 impl Ending {
-    /// A call has come.
+    /// Restarts the quiet period. Call this whenever a request arrives.
     pub(super) fn put_off(&mut self) {
         self.quiet = None;
     }
 
-    /// To be asked while nothing is under way on the stream.
+    /// Returns `Ready` when the stream should close. Call this only while the stream has no requests in
+    /// flight.
     pub(super) fn poll_due(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         ready!(self.stopping.as_mut().poll(cx));
         if self.closing.as_mut().poll(cx).is_ready() {

@@ -1,4 +1,5 @@
-//! `sojourn.feed.v1.ExplainService`: how a session came to be as it is.
+//! Implements `sojourn.feed.v1.ExplainService`, which reports the writes that led to a session's current
+//! state.
 
 use std::sync::Arc;
 
@@ -21,12 +22,12 @@ use super::handler::Handler;
 use super::status::{Failure, Reason};
 use super::timeout;
 
-/// The service.
+/// The implementation of the gRPC `ExplainService`.
 pub(super) struct Explanations {
     handler: Arc<Handler>,
 }
 
-/// What a replica answered.
+/// The result of asking one replica for a session's record.
 enum Answer {
     Holds(Bytes),
     HoldsNothing,
@@ -44,7 +45,7 @@ impl Explanations {
         let (target, answers) = handler.ask_for(permit, session_id).await?;
         let unknown = handler.unknown(target, &answers);
         let merged = handler.merged(&answers, &unknown)?;
-        // Of one that has ended nothing of its ids is known.
+        // A session that has ended no longer stores its IDs, so the presented ID cannot be checked.
         if let Some(body) = merged.body().filter(|_| !merged.has_ended()) {
             let checked = handler
                 .coordinator
@@ -84,8 +85,8 @@ impl Explanations {
 }
 
 impl Handler {
-    /// Whether a session may be used, by its record and by what is said of it outside, and
-    /// what ended it there.
+    /// Returns a session's liveness, taking its principal's logouts and its namespace's policy into account.
+    /// If a logout outside the session's record ended it, also returns that write.
     async fn stands_all_told(
         &self,
         target: Target,
@@ -105,14 +106,14 @@ impl Handler {
         })
     }
 
-    /// Finds a session, and what each replica has of it.
+    /// Locates the session with this ID, and fetches its record from every replica.
     async fn ask_for(
         &self,
         permit: &Permit<'_>,
         id: &str,
     ) -> Result<(Target, Vec<(ReplicaId, Answer)>), Failure> {
         let mut first = None;
-        // It may have been created under any of the ID secrets.
+        // The session may have been created under any of the ID keys, so try each candidate.
         for target in self.service.find(permit, id).await? {
             let answers = self.ask_replicas(target).await;
             if answers.iter().any(|(_, answer)| matches!(answer, Answer::Holds(_))) {
@@ -123,7 +124,8 @@ impl Handler {
         first.ok_or_else(Failure::not_found)
     }
 
-    /// What each replica of a session has, this node's own among them, by replica id.
+    /// Fetches a session's record from every replica, including this node. The results are sorted by replica
+    /// ID.
     async fn ask_replicas(&self, target: Target) -> Vec<(ReplicaId, Answer)> {
         let mut answers = Vec::new();
         if self.coordinator.router.is_here(target.partition) {
@@ -142,8 +144,8 @@ impl Handler {
         answers
     }
 
-    /// The known writes: what the state tells, what this node remembers of it before it
-    /// ended, and what its log has of writes that gave way.
+    /// Reconstructs a session's write history from three sources: its merged state, its cached state from
+    /// before it ended, and the superseded writes in this node's log.
     async fn writes(&self, target: Target, session: &Session) -> Vec<KnownWrite> {
         let decode = |state: &Bytes| Session::decode(state, &self.coordinator.decode_limits).ok();
         let before = self.coordinator.engine.final_state(&target.key).as_ref().and_then(decode);
@@ -160,7 +162,7 @@ impl Handler {
         writes
     }
 
-    /// What may be said of a session that no answer tells of.
+    /// Determines how to report a session that no replica returned, based on which replicas responded.
     fn unknown(&self, target: Target, answers: &[(ReplicaId, Answer)]) -> Unknown {
         let membership = self.coordinator.router.membership();
         let mut poll =
@@ -169,7 +171,7 @@ impl Handler {
         poll.so_far()
     }
 
-    /// All that the replicas hold together.
+    /// Merges the states that the replicas returned. Fails if no replica has the session.
     fn merged(&self, answers: &[(ReplicaId, Answer)], unknown: &Unknown) -> Result<Session, Failure> {
         let held = answers.iter().filter_map(|(_, answer)| match answer {
             Answer::Holds(state) => Some(state),

@@ -1,4 +1,4 @@
-//! Figures that both metrics and the status of a node tell.
+//! Statistics that appear both in a node's metrics and in its status response.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,12 +11,14 @@ use sojourn_storage::engine::EngineStats;
 use super::handler::Handler;
 
 impl Handler {
-    /// How old what this node knows of each region's logouts may be, of the partition that is worst off; none if it
-    /// knows nothing of them.
+    /// Returns the revocation lag for each region, as the maximum over this node's partitions. A region's lag
+    /// is `None` if it is unknown for any partition.
     pub(super) fn revocations_ages(&self) -> BTreeMap<String, Option<Duration>> {
         let now = self.coordinator.env.clock.monotonic();
         let count = u16::try_from(self.coordinator.partition_count).unwrap_or(u16::MAX);
         let mut oldest: BTreeMap<String, Option<Duration>> = BTreeMap::new();
+        // The range is inclusive so that it covers the global partition, whose number equals the partition
+        // count.
         for partition in
             (0..=count).map(Partition).filter(|partition| self.coordinator.router.is_here(*partition))
         {

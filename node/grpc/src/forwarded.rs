@@ -1,4 +1,4 @@
-//! Calls that other nodes pass on, answered by the same handler.
+//! Serves the requests that other nodes forward to this node, using the same handler as client requests.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use super::ending::Endings;
 use super::handler::Handler;
 use super::pipeline::{Answers, Plain};
 
-/// Answers calls that are not passed on again.
+/// Serves forwarded requests locally. A request is never forwarded a second time.
 pub(super) struct Forwarded {
     pub(super) handler: Arc<Handler>,
     pub(super) endings: Endings,
@@ -24,7 +24,7 @@ impl ForwardHandler for Forwarded {
         calls: BoxStream<'static, Result<PipelineRequest, Status>>,
         opens_sealed_ids: bool,
     ) -> BoxStream<'static, Result<PipelineResponse, Status>> {
-        // The node that passes a call on has looked what its client may do.
+        // The forwarding node has already authorized the client, so the caller is unrestricted here.
         let caller = self.handler.access.caller(None);
         let handler = self.handler.clone();
         let calls = calls.map_ok(move |mut message| {
@@ -34,6 +34,7 @@ impl ForwardHandler for Forwarded {
         });
         let answers =
             Answers::<_, Plain>::new(self.handler.clone(), Origin::Peer, caller, calls, &self.endings);
+        // Encrypt the session IDs in the responses only if the forwarding node can decrypt them.
         if !opens_sealed_ids {
             return answers.boxed();
         }

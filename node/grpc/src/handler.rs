@@ -1,4 +1,5 @@
-//! What the gRPC services share, and the way of a session request: decode, permit, attempt or resume, encode.
+//! The state that all gRPC services share, and the steps of a session request: decode, authorize, attempt or
+//! resume, and encode.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,30 +18,31 @@ use tracing::Span;
 
 use super::convert::{self, Decoded};
 
-/// The parts of a node that its gRPC services use.
+/// The node components that all gRPC services share.
 pub(super) struct Handler {
     pub(super) service: Arc<Service>,
-    /// For status and metrics, and for work that the service has admitted.
+    /// The coordinator. It is used directly only for status, metrics, and requests that `service` has already
+    /// admitted.
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) replication: Arc<Replication>,
     pub(super) message_bytes_max: usize,
     pub(super) traces: Traces,
-    /// Cores that the process may use; 0 if unknown.
+    /// The number of CPU cores available to the process, or 0 if unknown.
     pub(super) cores: u32,
     pub(super) key_secret: [u8; 32],
     pub(super) access: Arc<Access>,
 }
 
-/// A request after its first attempt.
+/// The result of a request's first, synchronous attempt.
 #[allow(clippy::large_enum_variant, reason = "it is matched at once, and a box would cost an allocation")]
 pub(super) enum Started<R> {
-    /// A read, in the form that the caller gave to it.
+    /// A read that completed from memory, as encoded by the caller's `encode_read` function.
     Read(R),
     Replied(Reply),
     Waiting(Pending),
 }
 
-/// A request that must wait.
+/// A request that could not complete synchronously.
 #[allow(clippy::large_enum_variant, reason = "it moves into a boxed future")]
 pub(super) enum Pending {
     Session(Request, Wait),
@@ -48,28 +50,31 @@ pub(super) enum Pending {
 }
 
 impl Handler {
-    /// Who sent a request.
+    /// Returns the sender of a request, as identified by its TLS certificate.
     pub(super) fn caller(&self, extensions: &Extensions) -> Caller {
         self.access.caller(extensions.get::<PeerIdentity>())
     }
 
-    /// The limits of a pipeline: bytes of responses in one message, and requests in flight.
+    /// Returns a pipeline's limits: the target size of a response message in bytes, and the maximum number of
+    /// requests in flight.
     pub(super) fn pipeline_limits(&self) -> (usize, usize) {
         let config = &self.coordinator.config;
         (config.pipeline_message_bytes, config.pipeline_calls_max)
     }
 
-    /// This node's ID, as responses report it.
+    /// Returns this node's replica ID, for use in responses.
     pub(super) fn replica_id(&self) -> u32 {
         self.service.replica_id()
     }
 
-    /// The span of a request, in its client's trace if `traceparent` names one.
+    /// Creates the tracing span for a request. The span joins the client's trace if `traceparent` identifies
+    /// one.
     pub(super) fn span(&self, method: Method, traceparent: &str) -> Span {
         self.traces.of_call(method.name(), traceparent, &self.coordinator.env.rng)
     }
 
-    /// Decodes a request and attempts it. `show` encodes a read that completes from memory.
+    /// Decodes a request and attempts it synchronously. `encode_read` encodes the result of a read that
+    /// completes from memory.
     pub(super) fn start<R>(
         &self,
         permit: &Permit<'_>,
@@ -88,7 +93,7 @@ impl Handler {
         }
     }
 
-    /// Completes a request that had to wait.
+    /// Completes a request that `start_request` could not complete synchronously.
     pub(super) async fn finish(
         &self,
         permit: &Permit<'_>,

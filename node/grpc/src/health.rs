@@ -1,4 +1,4 @@
-//! The standard health service, which follows readiness, and server reflection.
+//! The standard gRPC health and server reflection services.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +13,13 @@ use tonic_health::server::health_reporter;
 
 use super::handler::Handler;
 
-/// Time between two looks at the disk.
+/// The interval between checks of the disk's health.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// The health service, for the whole node ("") and for sessions: healthy is who can serve, so a node
-/// whose disk takes no writes, or that is catching up, is not. `serving` is told the same.
+/// Creates the gRPC health service, and spawns the task that updates it and `serving`.
+///
+/// The node as a whole (the empty service name) and the session service are healthy only if the node is
+/// ready, its disk is writable, and it has caught up.
 pub(super) fn service(handler: &Handler, serving: &Arc<Readiness>) -> HealthServer<impl Health + use<>> {
     let (reporter, service) = health_reporter();
     let (mut changes, engine, serving) =
@@ -41,7 +43,8 @@ pub(super) fn service(handler: &Handler, serving: &Arc<Readiness>) -> HealthServ
     service
 }
 
-/// Adds server reflection over every service of the node, in both versions: many tools speak the older one alone.
+/// Adds server reflection for all of the node's services. Both `v1` and `v1alpha` are served, because many
+/// tools support only `v1alpha`.
 pub(super) fn reflected(routes: Routes) -> Routes {
     let services = || {
         tonic_reflection::server::Builder::configure()

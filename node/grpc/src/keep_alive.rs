@@ -1,14 +1,15 @@
-//! Streams that tell what happens stay open while nothing does.
+//! Sends keepalive messages on idle streams, so that proxies do not close them.
 
 use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt};
 
-/// The longest silence on a stream: proxies cut one that carries nothing for 15 to 60 seconds, whatever the
-/// connection carries besides.
+/// The longest time that a stream may be idle. Proxies close a stream after 15 to 60 idle seconds, even if
+/// its connection has other traffic.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// The same messages, and `filler` wherever none has come for long.
+/// Passes `messages` through, and inserts the result of `make_keepalive` whenever the stream has been idle
+/// for `KEEPALIVE_INTERVAL`.
 pub(super) fn keep_alive<T>(
     messages: impl Stream<Item = T> + Send + 'static,
     filler: impl Fn() -> T + Send + 'static,

@@ -1,4 +1,4 @@
-//! Changes of nodes: what they would do, and making them.
+//! Plans and applies node changes: drain, return, remove and reweight.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,11 +10,12 @@ use sojourn_proto::cluster::v1 as pb;
 use super::cluster_service::{Cluster, member};
 use super::status::{Failure, Reason};
 
-/// Kept of a call's time, so that the caller hears why nothing was changed before it gives up.
+/// The part of a request's timeout that is reserved for the response, so that the client receives the error
+/// before it gives up. It also bounds the wait for a committed change to be applied locally.
 const ANSWER: Duration = Duration::from_millis(500);
 
 impl Cluster {
-    /// What a change would do.
+    /// Returns what the requested change would do, without applying it.
     pub(super) fn plan_change(&self, request: &pb::NodeChange) -> Result<pb::NodeChangePlan, Failure> {
         let membership = self.handler.coordinator.router.membership();
         let nodes = subjects(&membership, request)?;
@@ -41,7 +42,8 @@ impl Cluster {
         })
     }
 
-    /// Makes a change; `timeout` is how long the caller waits.
+    /// Proposes the requested change through Raft, and returns the updated nodes. `timeout` is the client's
+    /// request timeout.
     pub(super) async fn change_nodes(
         &self,
         request: &pb::NodeChange,
@@ -67,7 +69,8 @@ impl Cluster {
             let made = self.members.propose_within(timeout.saturating_sub(spent), change).await;
             made.map_err(|error| self.not_changed(&membership, error))?;
         }
-        // Committed, but this node may hear of it a moment later.
+        // The change is committed, but this node may apply it slightly later. Wait briefly, so that the
+        // response reflects it.
         let mut watch = self.members.watch();
         let is_heard = |now: &Membership| nodes.iter().all(|node| is_made(now, node, request));
         let heard = watch.wait_for(|now| is_heard(now));
@@ -88,24 +91,26 @@ impl Cluster {
         plan.map_err(Failure::from)
     }
 
-    /// This node, and those that it is linked to.
+    /// Returns this node and the peers to which it has a replication link.
     fn reached(&self) -> BTreeSet<ReplicaId> {
         let linked = self.handler.replication.peers().into_iter().filter(|peer| peer.connected);
         linked.map(|peer| peer.replica).chain([self.handler.coordinator.router.own()]).collect()
     }
 
-    /// Writes of some nodes that this node knows to lack.
+    /// Counts the writes from `nodes` that this node knows it is missing.
     fn missing_of(&self, nodes: &[Node]) -> u64 {
         let gaps = self.handler.coordinator.engine.gaps().into_iter();
         let of_nodes = gaps.filter(|gap| nodes.iter().any(|node| node.replica == gap.origin.replica));
         of_nodes.map(|gap| gap.last - gap.first + 1).sum()
     }
 
-    /// Says what to do where the membership cannot change.
+    /// Converts a failed membership proposal to a client error. If Raft has no reachable leader, the error
+    /// lists the unreachable voters and explains how to recover.
     fn not_changed(&self, membership: &Membership, error: MembershipError) -> Failure {
         let detail = match error {
             MembershipError::NoLeader { detail } => detail,
-            // This node may still take a voter that has just gone for the leader.
+            // This node may still consider a voter that has just failed to be the leader, so treat this like
+            // having no leader.
             MembershipError::Unreachable { .. } => error.to_string(),
             _ => return error.into(),
         };
@@ -130,7 +135,7 @@ impl Cluster {
     }
 }
 
-/// The nodes that a request is about.
+/// Returns the nodes that a request selects, either by name or by region.
 fn subjects(membership: &Membership, request: &pb::NodeChange) -> Result<Vec<Node>, Failure> {
     let living = || membership.nodes.values().filter(|node| node.state != NodeState::Removed);
     let known = |names: BTreeSet<&str>| names.into_iter().collect::<Vec<_>>().join(", ");
@@ -156,7 +161,7 @@ fn subjects(membership: &Membership, request: &pb::NodeChange) -> Result<Vec<Nod
             if let Some(node) = living().find(is_meant) {
                 return Ok(vec![node.clone()]);
             }
-            // A removal that is made already is no error.
+            // Removing a node that is already removed succeeds, so that the request can be retried.
             let mut removed = membership.nodes.values().filter(is_meant);
             if request.action() == pb::NodeAction::Remove
                 && let Some(node) = removed.next_back()

@@ -1,4 +1,4 @@
-//! Builds the services that a node offers to clients and operators.
+//! Builds the gRPC services that a node offers to clients and operators.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -40,49 +40,49 @@ use super::session_service::Sessions;
 use super::token_endpoints::TokenEndpoints;
 use super::token_service::TokenCalls;
 
-/// What the interface is built on.
+/// The dependencies for constructing an `Api`.
 pub struct ApiParts<'a> {
-    /// Sessions.
+    /// The storage engine, which stores this node's sessions.
     pub engine: Arc<Engine>,
-    /// Other replicas.
+    /// The replication layer, for communicating with other replicas.
     pub replication: Arc<Replication>,
-    /// Who is where.
+    /// A watch on the cluster membership and the partition layout.
     pub membership: MembershipWatch,
-    /// Changes it.
+    /// The handle for proposing membership changes.
     pub members: Members,
-    /// This node.
+    /// This node's replica ID.
     pub replica: ReplicaId,
-    /// For its usage.
+    /// The on-disk store. The API uses it only to report disk usage and compactions.
     pub store: Arc<dyn Store>,
-    /// The seams.
+    /// The clock, randomness, network and task spawner, all of which the simulator replaces.
     pub env: Environment,
-    /// Where calls are counted.
+    /// The counters for request metrics.
     pub counters: Arc<Counters>,
-    /// Whether calls are taken.
+    /// Whether the node accepts requests. The API reads this flag.
     pub readiness: Arc<Readiness>,
-    /// Told whether the node can serve.
+    /// Set by the health service to whether the node is ready, has caught up and can write to its disk.
     pub serving: Arc<Readiness>,
-    /// Ends streams.
+    /// The signals that close streams during shutdown.
     pub endings: Endings,
-    /// The secret of [`crate::session::Key::global`], made of the cluster key.
+    /// The secret for [`crate::session::Key::global`], derived from the cluster key.
     pub key_secret: [u8; 32],
-    /// The keys that ids are hashed with.
+    /// The keys that are used to hash session IDs.
     pub id_keys: IdKeys,
-    /// Certificates, for when they expire.
+    /// The node's TLS configuration, for reporting when its certificate expires.
     pub tls: NodeTls,
-    /// Limits.
+    /// The node's configuration, which provides the request limits.
     pub config: &'a Config,
-    /// The log of the process, if it has one.
+    /// The process's logging handle, if it has set up logging.
     pub logs: Option<Arc<Logs>>,
-    /// Cores that the process may use; 0: nobody tells.
+    /// The number of CPU cores available to the process, or 0 if unknown.
     pub cores: u32,
-    /// What clients may do.
+    /// The access control state, which authorizes clients.
     pub access: Arc<Access>,
-    /// Signs access tokens.
+    /// The signer and verifier of access tokens.
     pub tokens: Arc<Tokens>,
 }
 
-/// The public services of a node.
+/// A node's gRPC API, from which its services, metrics and token endpoints are created.
 pub struct Api {
     handler: Arc<Handler>,
     members: Members,
@@ -96,7 +96,7 @@ pub struct Api {
 }
 
 impl Api {
-    /// Ties the parts together and starts to report health.
+    /// Builds the coordinator and the request service, and the handler that all gRPC services share.
     #[must_use]
     pub fn new(parts: ApiParts<'_>) -> Self {
         let lookups = Lookups::new(
@@ -155,36 +155,37 @@ impl Api {
         }
     }
 
-    /// Waits until no call is under way. Further ones find the node not ready.
+    /// Waits until no request is in flight. Call this after marking the node not ready, so that new requests
+    /// are rejected.
     pub async fn idle(&self) {
         self.handler.coordinator.idle().await;
     }
 
-    /// Waits until all streams of calls have ended, which they do once the node stops.
+    /// Waits until all request streams have closed, which they do once the node starts to shut down.
     pub async fn streams_ended(&self) {
         self.endings.all().await;
     }
 
-    /// Figures for Prometheus.
+    /// Returns the source of the node's Prometheus metrics.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
         let (handler, store, tls) = (self.handler.clone(), self.store.clone(), self.tls.clone());
         Metrics { handler, store, tls }
     }
 
-    /// The request service, for the other front ends.
+    /// Returns the request service, which the Redis front end also uses.
     #[must_use]
     pub fn service(&self) -> &Arc<Service> {
         &self.handler.service
     }
 
-    /// Answers calls that other nodes pass on.
+    /// Returns the handler for requests that other nodes forward to this node.
     #[must_use]
     pub fn forwarded(&self) -> Arc<dyn ForwardHandler> {
         Arc::new(Forwarded { handler: self.handler.clone(), endings: self.endings.clone() })
     }
 
-    /// What the console needs of them, to be called in this process.
+    /// Returns the cluster and explain services, which the console calls in-process.
     #[must_use]
     pub fn operations(&self) -> Routes {
         Routes::new(self.cluster_service())
@@ -199,13 +200,14 @@ impl Api {
         ClusterServiceServer::new(Cluster::new(handler, members, store, tls, logs, stopping, keys))
     }
 
-    /// Introspection and revocation of tokens over HTTP, for these clients by their passwords.
+    /// Creates the HTTP endpoints for token introspection and revocation. `passwords` authenticates their
+    /// clients.
     #[must_use]
     pub fn token_endpoints(&self, passwords: Arc<Passwords>) -> TokenEndpoints {
         TokenEndpoints::new(self.handler.clone(), self.tokens.clone(), passwords)
     }
 
-    /// The services, for the one port of the node.
+    /// Returns all client-facing services for the node's gRPC port, and starts the health reporting task.
     #[must_use]
     pub fn routes(&self) -> Routes {
         let (bytes_max, stopping) = (self.handler.message_bytes_max, &self.endings.stopping);
@@ -241,7 +243,8 @@ impl Api {
     }
 }
 
-/// Which key seals the disk, by the configuration: the node would not have started if that were not so.
+/// Returns which key encrypts the disk. The configuration is enough to determine this, because the node does
+/// not start with the wrong key.
 fn disk_key(keys: &KeyFiles) -> DiskKey {
     let is_named = |file: &Path| !file.as_os_str().is_empty();
     match (is_named(&keys.disk_key_file), is_named(&keys.previous_disk_key_file)) {

@@ -1,4 +1,4 @@
-//! `sojourn.session.v1.SessionService`: each way in ends in the one handler.
+//! Implements `sojourn.session.v1.SessionService`. Unary and pipelined requests share the same handler.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use super::pipeline::{Answers, Plain, Replies};
 use super::status::{self, Failure, Reason};
 use super::timeout::timeout;
 
-/// The service.
+/// The implementation of the gRPC `SessionService`.
 #[derive(Clone)]
 pub(super) struct Sessions {
     handler: Arc<Handler>,
@@ -35,7 +35,7 @@ impl Sessions {
         Self { handler, endings }
     }
 
-    /// The answers to a stream of calls, in the form `R`.
+    /// Serves a `Pipeline` request stream. `R` determines how the responses are encoded.
     pub(super) fn answers<R: Replies>(
         &self,
         request: Request<Streaming<pb::PipelineRequest>>,
@@ -76,7 +76,7 @@ impl Sessions {
     }
 }
 
-/// Unary methods differ only in their types.
+/// Implements `SessionService`, generating the unary methods, which differ only in their message types.
 macro_rules! unary {
     ($($method:ident: $request:ident -> $response:ident as $variant:ident;)*) => {
         #[tonic::async_trait]

@@ -1,5 +1,5 @@
-//! Streams whose readers have stalled. There are places for few of them, and a reader that takes nothing would keep one
-//! for as long as its connection lasts.
+//! Closes streams whose clients have stopped reading. A node allows only a limited number of feed and export
+//! streams, and a stalled client would otherwise occupy a slot for as long as its connection lasts.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,23 +13,26 @@ use tonic::Status;
 
 use super::status::{Failure, Reason};
 
-/// How long a reader may take nothing, as somebody does who looks at a page of events. Streams that are silent for so long
-/// by themselves would end, too.
+/// How long a client may go without reading, for example while a person pages through events. A stream that
+/// produces no messages for this long would be closed too.
 const STALL_MAX: Duration = Duration::from_secs(300);
 
+/// A stream that is shared between its reader and the task that detects a stall.
 struct Held<T> {
-    /// None once the reader has stalled.
+    /// The underlying stream, or `None` once it has been dropped because the reader stalled.
     messages: Mutex<Option<BoxStream<'static, Result<T, Status>>>>,
     looks: AtomicU64,
 }
 
-/// The same messages. Once their reader has stalled, they are dropped with all that they hold, and it is told so when it
-/// comes back.
+/// Wraps `messages` so that the stream and its resources are dropped if the reader stalls. If the reader
+/// resumes later, it receives one error and then the stream ends.
 pub(super) fn unless_stalled<T: Send + 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
     spawn: &dyn Spawn,
 ) -> impl Stream<Item = Result<T, Status>> + Send + 'static {
     let held = Arc::new(Held { messages: Mutex::new(Some(Box::pin(messages))), looks: AtomicU64::new(0) });
+    // A stalled reader does not poll, so a separate task must detect the stall. The task holds a weak
+    // reference, so it does not keep a finished stream alive.
     let watched = Arc::downgrade(&held);
     let watch = async move {
         let mut looks = 0;

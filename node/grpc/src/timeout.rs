@@ -1,4 +1,4 @@
-//! The deadline that callers send along.
+//! Parses the `grpc-timeout` request header.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use sojourn_base::status::Failure;
 use tonic::Status;
 use tonic::metadata::MetadataMap;
 
-/// The deadline that the caller sent, if any.
+/// Returns the timeout that the client sent, if any. Fails if the header is malformed.
 pub(super) fn timeout(metadata: &MetadataMap) -> Result<Option<Duration>, Status> {
     let Some(header) = metadata.get("grpc-timeout") else { return Ok(None) };
     let parsed = header.to_str().ok().and_then(parse_grpc_timeout);
@@ -15,7 +15,8 @@ pub(super) fn timeout(metadata: &MetadataMap) -> Result<Option<Duration>, Status
     parsed.map(Some).ok_or_else(|| malformed().into_status())
 }
 
-/// The value of a `grpc-timeout` header: at most 8 digits and a unit (gRPC over HTTP/2).
+/// Parses a `grpc-timeout` value: at most 8 digits followed by a unit, as the gRPC over HTTP/2 specification
+/// defines it.
 fn parse_grpc_timeout(header: &str) -> Option<Duration> {
     let (digits, unit) = header.split_at_checked(header.len().checked_sub(1)?)?;
     if digits.is_empty() || digits.len() > 8 || !digits.bytes().all(|byte| byte.is_ascii_digit()) {

@@ -1,4 +1,4 @@
-//! Tokens over HTTP, for services that speak no gRPC: introspection as RFC 7662 has it, revocation as RFC 7009.
+//! Token introspection (RFC 7662) and revocation (RFC 7009), for services that use HTTP instead of gRPC.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,9 +19,9 @@ use super::handler::Handler;
 use super::status::{Failure, Reason};
 use super::token_service::TokenCalls;
 
-/// What the feed and the audit log tell of a session that ended so.
+/// The reason that is recorded when a session is revoked through `/revoke`.
 const REVOKE_REASON: &str = "token_revoked";
-/// The namespaces that are searched for a refresh token.
+/// The maximum number of namespaces that are searched for a refresh token.
 const NAMESPACES_MAX: usize = 64;
 
 /// A client's name and password.
@@ -30,27 +30,27 @@ pub struct Credentials {
     pub password: String,
 }
 
-/// Answers those who have a password.
+/// Introspects and revokes tokens for HTTP clients, which authenticate with a password.
 #[derive(Clone)]
 pub struct TokenEndpoints {
     handler: Arc<Handler>,
     tokens: Arc<Tokens>,
-    /// By the names of the clients.
+    /// The clients' passwords, by client name.
     passwords: Arc<Passwords>,
 }
 
-/// Why there is no answer.
+/// An error from a token introspection or revocation request.
 #[derive(Debug)]
 pub enum Unanswered {
-    /// No such client, or another password.
+    /// Authentication failed: the credentials are missing, the client is unknown, or the password is wrong.
     Stranger,
-    /// The client has no grant for it.
+    /// The client has no grant for the request.
     NotGranted,
-    /// No namespace has such a name.
+    /// The request has an invalid field, such as a malformed namespace name.
     Invalid,
-    /// A refresh token was not found, but may be in a namespace that was not searched.
+    /// A refresh token was not found, but it may be in a namespace that was not searched.
     NamespaceNeeded,
-    /// It cannot be told, or done, now.
+    /// The request cannot be completed at the moment, and can be retried.
     Failed(Failure),
 }
 
@@ -69,14 +69,17 @@ impl TokenEndpoints {
         Self { handler, tokens, passwords }
     }
 
-    /// What a token says, as JSON. Of one that is not good, or is none of this client's business, it says just that.
+    /// Returns a token's claims as an RFC 7662 response. If the token is invalid or the client has no grant
+    /// for its namespace, the response is only `{"active": false}`.
     ///
     /// # Errors
-    /// See [`Unanswered`].
+    /// Fails if the client exceeds its rate limit, or the session cannot be checked at the moment.
     pub async fn introspect(&self, caller: &Caller, token: &str) -> Result<Value, Unanswered> {
         let inactive = || json!({ "active": false });
+        // An invalid token still counts against the client's rate limit.
         let Some(claims) = self.claims(token) else { return Ok(caller.throttle().map(|()| inactive())?) };
-        // RFC 9449, section 6.2. A token that is bound to a certificate stays a bearer token (RFC 8705).
+        // A token that is bound to a key has the type `DPoP` (RFC 9449, section 6.2). A token that is bound
+        // to a certificate remains a bearer token (RFC 8705).
         let token_type = if claims.cnf.contains_key("jkt") { "DPoP" } else { "Bearer" };
         let request = IntrospectRequest { namespace: claims.namespace, access_token: token.to_owned() };
         let permit = match request.permit(caller).map_err(Unanswered::from) {
@@ -93,11 +96,13 @@ impl TokenEndpoints {
         Ok(Value::Object(claims))
     }
 
-    /// Ends the session that a token is of, and with it all tokens of that session. The token is an access token, or a
-    /// session ID, which is the refresh token. An invalid token is no error (RFC 7009, section 2.2).
+    /// Revokes the session that `token` belongs to, and with it all of that session's tokens. `token` is
+    /// either an access token or a session ID, which serves as the refresh token. An invalid token is not an
+    /// error (RFC 7009, section 2.2).
     ///
     /// # Errors
-    /// See [`Unanswered`].
+    /// Fails if the client lacks a grant, if the session's namespace cannot be determined, or if the
+    /// revocation cannot be completed at the moment.
     pub async fn revoke(
         &self,
         caller: &Caller,
@@ -118,14 +123,16 @@ impl TokenEndpoints {
         }
     }
 
-    /// A session ID does not name its namespace, so it is looked up in those that the client may write.
+    /// Searches for a session in the namespaces that the client may write to, and revokes it. The search is
+    /// needed because a session ID does not identify its namespace.
     async fn find_and_end_session(&self, caller: &Caller, id: &str) -> Result<(), Unanswered> {
         let (mut namespaces, is_complete) = caller.namespaces(Role::App);
         if !is_complete {
             let in_use = self.handler.coordinator.engine.namespaces();
             namespaces.extend(in_use.into_iter().filter(|namespace| caller.has_role(Role::App, namespace)));
         }
-        // Success is reported only if the session is certain not to live on.
+        // This is the result if the session is not found. It is a success only if the search covers every
+        // namespace, because otherwise the session could still be live.
         let mut outcome = match namespaces.len() {
             0 if is_complete => Err(Unanswered::NotGranted),
             ..=NAMESPACES_MAX if is_complete => Ok(()),
@@ -169,10 +176,10 @@ impl TokenEndpoints {
         self.handler.service.resume(permit, request, Wait::Dispatch, None).await.map(drop)
     }
 
-    /// Lets a client read the node's metrics.
+    /// Checks that the client may read the node's metrics.
     pub fn admit_to_metrics(&self, caller: &Caller) -> Result<(), Unanswered> {
         let client = caller.name().unwrap_or_default();
-        // A path that is no method needs the role `operate`.
+        // `/metrics` is not a gRPC method, so it requires the `operate` role like any unknown path.
         Ok(self.handler.access.may_call(&PeerIdentity::Client { name: client.to_owned() }, "/metrics")?)
     }
 
@@ -180,9 +187,10 @@ impl TokenEndpoints {
         self.tokens.check(token, self.handler.coordinator.env.clock.wall_ms())
     }
 
-    /// Authenticates a client. `readings` are the possible meanings of what it has sent.
+    /// Authenticates a client. `candidates` are the possible interpretations of the credentials that it sent.
     pub async fn log_in(&self, from: SocketAddr, readings: &[Credentials]) -> Result<Caller, Unanswered> {
-        // HTTP clients first try without a password, which is no wrong guess.
+        // HTTP clients often send their first request without credentials, so do not count that as a failed
+        // login.
         if readings.is_empty() {
             return Err(Unanswered::Stranger);
         }

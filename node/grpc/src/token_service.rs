@@ -1,4 +1,4 @@
-//! `sojourn.token.v1.TokenService`.
+//! Implements `sojourn.token.v1.TokenService`, which issues and introspects access tokens.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,10 +23,10 @@ use super::timeout;
 const LIFETIME_MS_DEFAULT: u64 = 300_000;
 const LIFETIME_MS_MAX: u64 = 3_600_000;
 const AUDIENCE_BYTES_MAX: usize = 256;
-/// Base64url of a SHA-256 hash.
+/// The length of a thumbprint, which is a SHA-256 hash in unpadded base64url.
 const THUMBPRINT_BYTES: usize = 43;
 
-/// The service.
+/// The implementation of the gRPC `TokenService`.
 pub(super) struct TokenCalls {
     handler: Arc<Handler>,
     tokens: Arc<Tokens>,
@@ -47,7 +47,7 @@ impl TokenCalls {
         check(&request)?;
         let options = ReadOptions {
             causal_token: request.causal_token.clone(),
-            // Without a login there is nobody whom it could name.
+            // Require a login, because the token's subject is the session's principal.
             login_level_min: 1,
             ..ReadOptions::default()
         };
@@ -72,6 +72,8 @@ impl TokenCalls {
         };
         check(&mint)?;
         let causal_token = mint.causal_token.clone();
+        // The session ID is the refresh token. Rotate it without a grace period, and revoke the session if
+        // the old ID is reused.
         let rotate = RotateSession {
             new_id: SecretHash::FIRST,
             grace_ms: Some(0),
@@ -84,7 +86,7 @@ impl TokenCalls {
         self.run_and_sign(permit, &mint, Operation::Rotate(rotate), timeout).await
     }
 
-    /// Runs an operation that returns the session, and signs a token for its login.
+    /// Runs an operation that returns the session, and then signs an access token for the session's login.
     async fn run_and_sign(
         &self,
         permit: &Permit<'_>,
@@ -105,7 +107,9 @@ impl TokenCalls {
                 Failure::new(Reason::LoginNeeded, "the session is not logged in").with("missing", "login")
             })?;
         let now_ms = self.handler.coordinator.env.clock.wall_ms();
-        // Released verifiers require the claim, so it cannot be left out. Without a list entry, the earliest possible time is used.
+        // Released verifiers require the `auth_time` claim. If the login has no time, use its time in the
+        // principal's session list. Failing that, use the session's creation time, which is the earliest
+        // possible.
         let auth_time_ms = match auth.auth_time_ms {
             0 => {
                 let listed = self.handler.coordinator.listed_login_ms(
@@ -164,7 +168,8 @@ impl TokenCalls {
     }
 }
 
-/// What a token is to be bound to: the field of the request, the member of `cnf`, and the thumbprint.
+/// Returns the key and certificate bindings that a request asks for. Each item is the request field's name,
+/// the key in the `cnf` claim, and the thumbprint.
 fn bindings(request: &pb::MintRequest) -> impl Iterator<Item = (&'static str, &'static str, &String)> {
     let all = [
         ("key_thumbprint", "jkt", &request.key_thumbprint),
@@ -190,7 +195,8 @@ fn check(request: &pb::MintRequest) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Methods differ only in their types.
+/// Implements `TokenService`. Every method obtains a permit, parses the timeout and then evaluates the given
+/// expression.
 macro_rules! unary {
     ($($method:ident: $request:ident -> $response:ident by |$self:ident, $permit:ident, $message:ident, $timeout:ident| $call:expr;)*) => {
         #[tonic::async_trait]

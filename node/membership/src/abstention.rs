@@ -1,5 +1,7 @@
-//! A node that has started from an old snapshot has forgotten log entries that it acknowledged. If it took part in an
-//! election, it could help to elect a leader that lacks a committed change. So it abstains until it has caught up.
+//! Keeps a node that was restored from an old disk snapshot out of Raft elections until it has caught up.
+//!
+//! Such a node has lost log entries that it once acknowledged. If it voted, it could help to elect a leader
+//! that lacks a committed change.
 
 use std::time::Duration;
 
@@ -7,11 +9,13 @@ use super::Members;
 use super::core::Core;
 use super::raft_types::LogId;
 
-/// Without a leader nobody can update the node. If most voters were restored, they must elect one from what they have.
+/// The longest time that a node stays out of elections. The limit is needed because a node cannot catch up
+/// without a leader, and if most voters were restored, they must elect one among themselves.
 const ABSTENTION_MAX: Duration = Duration::from_secs(60);
 
 impl Members {
-    /// Keeps this node out of elections until its Raft log has all committed entries, for a minute at most.
+    /// Keeps this node out of elections until its Raft log has all committed entries, or for at most one
+    /// minute.
     pub fn abstain_until_caught_up(&self) {
         let core = &self.core;
         *core.abstains_until.lock() = core.env.clock.monotonic() + ABSTENTION_MAX;
@@ -29,7 +33,8 @@ impl Core {
         self.env.clock.monotonic() < *self.abstains_until.lock()
     }
 
-    /// A leader has reported its commit index.
+    /// Resumes taking part in elections if this node has applied the log up to `committed`, the leader's
+    /// commit index.
     pub(super) fn review_abstention(&self, committed: Option<LogId>) {
         if self.is_abstaining()
             && committed.is_some()

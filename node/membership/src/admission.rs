@@ -1,4 +1,4 @@
-//! What the certificate of a removed node still opens: nothing.
+//! Denies access to callers that present the certificate of a removed node.
 
 use sojourn_base::security::PeerIdentity;
 use sojourn_base::transport::RemovedNodes;
@@ -6,10 +6,13 @@ use sojourn_base::transport::RemovedNodes;
 use super::{Membership, NodeState};
 
 impl Membership {
-    /// Whether the newest node of a name and region was removed; false if there never was one.
+    /// Returns whether the newest node with this name and region was removed. Returns `false` if no such node
+    /// has ever existed.
     #[must_use]
     pub fn is_name_removed(&self, name: &str, region: &str) -> bool {
         let mut bearers = self.nodes.values().filter(|node| node.name == name && node.region == region);
+        // Nodes are ordered by replica ID, so the last match is the newest. A removed node's name can be
+        // reused.
         bearers.next_back().is_some_and(|node| node.state == NodeState::Removed)
     }
 }

@@ -1,4 +1,4 @@
-//! What may be asked of the membership, and what comes of it.
+//! The changes that can be proposed to the membership, and their outcomes.
 
 use std::collections::BTreeMap;
 
@@ -9,82 +9,88 @@ use sojourn_model::session::rename::FOREIGN_REPLICA_MIN;
 
 use super::{Node, NodeState};
 
-/// The highest replica id that is allotted; the others name writers of other clusters.
+/// The highest replica ID that the cluster assigns. Higher IDs are reserved for writes that come from other
+/// clusters.
 pub const REPLICA_ID_MAX: u16 = FOREIGN_REPLICA_MIN - 1;
 
-/// A node that asks to be let in.
+/// A node that requests to join the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Candidate {
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Its region.
+    /// The node's region.
     pub region: String,
-    /// `host:port` where it is reached.
+    /// The `host:port` address that the node advertises.
     pub address: String,
-    /// Its weight, from 1.
+    /// The node's relative share of its region's partitions. At least 1.
     pub weight: u32,
-    /// Its availability zone; empty if it has none.
+    /// The node's availability zone, or empty if it has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub zone: String,
-    /// 16 random bytes of its disk, as hexadecimal.
+    /// The random 16-byte ID of the node's data directory, in hexadecimal.
     pub store_id: String,
-    /// Its own file says the same weight as when it last told one: what an operator has set since
-    /// holds. Never in Raft's log, see [`Change::settled`].
+    /// Whether to keep the weight that the cluster has stored for this node, instead of using `weight`.
+    ///
+    /// This is true if the configured weight is unchanged since the node last announced it, so that a restart
+    /// does not undo an operator's change. The flag never enters the Raft log; see
+    /// [`Change::with_resolved_weight`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_weight: bool,
 }
 
-/// One change of the cluster's state. Each is idempotent.
+/// A change to the cluster state. Every change is idempotent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// Founds the cluster with its first node, which is active at once.
+    /// Bootstraps the cluster with its first node, which becomes active immediately.
     Found {
-        /// The cluster.
+        /// The ID of the new cluster.
         cluster_id: String,
-        /// Partitions, for ever.
+        /// The number of partitions, which can never change.
         partition_count: u32,
-        /// Replicas of a partition in each region.
+        /// The number of replicas of each partition in each region.
         replicas_per_region: u32,
-        /// The first node; gets replica id 1.
+        /// The first node, which gets replica ID 1.
         node: Candidate,
     },
-    /// Lets a node in. The same name and store get the same id again.
+    /// Adds a node to the cluster. A node that joins again with the same name and store ID keeps its replica
+    /// ID.
     Join(Candidate),
-    /// A joining node has caught up and becomes part of the layout.
+    /// Adds a joining node to the layout, once it has caught up with the Raft log.
     Activate {
-        /// The node.
+        /// The node to activate.
         replica: ReplicaId,
     },
-    /// A node came back with another address or weight.
+    /// Updates a node's address and weight.
     SetAddress {
-        /// The node.
+        /// The node to update.
         replica: ReplicaId,
-        /// `host:port`.
+        /// The node's new address, as `host:port`.
         address: String,
-        /// Its weight, from 1.
+        /// The node's new weight. At least 1.
         weight: u32,
     },
-    /// An operator drains, returns or removes a node.
+    /// Drains, reactivates or removes a node at an operator's request.
     SetState {
-        /// The node.
+        /// The node whose state changes.
         replica: ReplicaId,
-        /// Draining, active or removed; see [`Refusal::NotAllowed`].
+        /// The new state: draining, active or removed. See [`Refusal::NotAllowed`] for invalid transitions.
         state: NodeState,
     },
-    /// A node holds all that the next layout wants it to serve. Of another
-    /// version than the next layout's it changes nothing.
+    /// Reports that a node has all the data that the next layout assigns to it. The report is ignored if
+    /// `layout_version` is not the next layout's version.
     Synced {
-        /// The node.
+        /// The node that has finished syncing.
         replica: ReplicaId,
-        /// The next layout's version.
+        /// The version of the layout that the node has synced.
         layout_version: u64,
     },
 }
 
 impl Change {
-    /// The change as it goes into Raft's log: what it leaves to the present state is said
-    /// outright, so that nodes of any release make the same of it.
+    /// Returns the change in the form that is written to the Raft log. A join with `keeps_weight` gets the
+    /// node's current weight instead of the flag, so that nodes of every release apply the change
+    /// identically.
     #[must_use]
     pub fn settled(&self, nodes: &BTreeMap<ReplicaId, Node>) -> Self {
         let Self::Join(candidate) = self else { return self.clone() };
@@ -98,50 +104,50 @@ impl Change {
     }
 }
 
-/// What came of a change.
+/// The result of applying a membership change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ChangeOutcome {
-    /// The node is in, with this id.
+    /// The node is a member of the cluster.
     Joined {
-        /// Its id.
+        /// The node's replica ID.
         replica: ReplicaId,
     },
-    /// The state is as asked for.
+    /// The change was applied, or was already in effect.
     Done,
-    /// Nothing changed.
+    /// The change was rejected, and the state is unchanged.
     Refused(Refusal),
 }
 
-/// Why a change was not made.
+/// The reason that a membership change was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum Refusal {
-    /// The cluster exists already.
+    /// The cluster has already been bootstrapped.
     #[error("the cluster has already been bootstrapped as {cluster_id:?}")]
     AlreadyFounded {
-        /// Its id.
+        /// The ID of the existing cluster.
         cluster_id: String,
     },
-    /// There is no cluster yet.
+    /// The cluster has not been bootstrapped yet.
     #[error(
         "the cluster has not been bootstrapped yet: the bootstrap node (node.founder or node.bootstrap) waits \
          until more than half of its other seeds respond; if it is running, its log names the missing ones"
     )]
     NotFounded,
-    /// Another disk holds the name.
+    /// The node name is in use by a member with a different data directory.
     #[error(
         "the name {name:?} belongs to replica {replica}, which has a different data directory; if that \
          directory is lost, run `sojourn node replace {name}`; otherwise start the node with it, or choose \
          another name"
     )]
     NameTaken {
-        /// The name.
+        /// The requested node name.
         name: String,
-        /// Who has it.
+        /// The member that has the name.
         replica: ReplicaId,
     },
-    /// The node's cluster key is not the cluster's, so that it would find no session.
+    /// The node's cluster key differs from the cluster's key, so the node could not look up any session.
     #[error(
         "WRONG_CLUSTER_KEY: the node's cluster key has fingerprint {node}, but the cluster's key has \
          {cluster}; keys.cluster_key_file must contain the same key on all nodes"
@@ -149,64 +155,64 @@ pub enum Refusal {
     WrongClusterKey {
         /// The fingerprint of the node's key.
         node: KeyFingerprint,
-        /// That of the cluster's.
+        /// The fingerprint of the cluster's key.
         cluster: KeyFingerprint,
     },
-    /// The disk belongs to a node of another name or region.
+    /// The data directory belongs to a member with a different name or region.
     #[error(
         "this data directory belongs to replica {replica} (node {name:?} in region {region:?}) and cannot be \
          used by another node"
     )]
     DiskTaken {
-        /// Who has it.
+        /// The member that owns the data directory.
         replica: ReplicaId,
-        /// Its name.
+        /// The owning member's name.
         name: String,
-        /// Its region.
+        /// The owning member's region.
         region: String,
     },
-    /// The node was removed for ever.
+    /// The node was permanently removed from the cluster.
     #[error(
         "replica {replica} was permanently removed; start with an empty data directory to join as a new node"
     )]
     Removed {
-        /// Its id.
+        /// The removed node's replica ID.
         replica: ReplicaId,
     },
-    /// No node has the id.
+    /// No node has the given replica ID.
     #[error("there is no replica {replica}")]
     UnknownReplica {
-        /// The id.
+        /// The replica ID that was not found.
         replica: ReplicaId,
     },
-    /// A node cannot go from its state to that one.
+    /// The requested state transition is not allowed.
     #[error(
         "replica {replica} cannot change from {from:?} to {to:?}: a node can only switch between active and \
          draining, or be removed"
     )]
     NotAllowed {
-        /// Its id.
+        /// The node whose state was to change.
         replica: ReplicaId,
-        /// Its state.
+        /// The node's current state.
         from: NodeState,
-        /// The state asked for.
+        /// The requested state.
         to: NodeState,
     },
-    /// Without it nobody would be left.
+    /// The change would leave the cluster without an active node.
     #[error("replica {replica} is the last active node and cannot be drained or removed")]
     LastActive {
-        /// Its id.
+        /// The last active node.
         replica: ReplicaId,
     },
-    /// All 32 767 replica ids were given away.
+    /// All 32,767 replica IDs have been assigned.
     #[error("no replica IDs are left: all {REPLICA_ID_MAX} have been used, and IDs are never reused")]
     IdsExhausted,
-    /// A value is out of bounds.
+    /// A value in the change is invalid.
     #[error("{what} {rule}")]
     Invalid {
-        /// Which value.
+        /// The name of the invalid value, such as `weight`.
         what: String,
-        /// What is allowed.
+        /// The rule that the value violates, such as "must be 1 to 1000".
         rule: String,
     },
 }

@@ -1,8 +1,10 @@
-//! PURE. Which cluster key is the cluster's, and which nodes have another one.
+//! Determines the cluster's key by majority, and finds nodes that use a different key.
 //!
-//! Sessions are kept under hashes that are keyed with it, so a node with another key finds none
-//! of them. No node knows the cluster's key but by its own: that of most active nodes is the
-//! right one. Without such a majority nobody can tell, and each node goes by its own.
+//! Sessions are stored under hashes that depend on the cluster key, so a node with a different key cannot
+//! find them. Each node knows only its own key, so the key of most active nodes counts as correct. Without
+//! such a majority, each node assumes that its own key is correct.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use sojourn_base::security::KeyFingerprint;
 use sojourn_model::session::ReplicaId;
@@ -10,7 +12,8 @@ use sojourn_model::session::ReplicaId;
 use super::{Membership, MembershipError, Node, NodeState};
 
 impl Membership {
-    /// The fingerprint of the key that most active nodes have; none if no majority has told the same.
+    /// Returns the fingerprint of the key that a majority of the active nodes have announced, or `None` if
+    /// there is no such key.
     #[must_use]
     pub fn cluster_key(&self) -> Option<KeyFingerprint> {
         let active = self.nodes.values().filter(|node| node.state == NodeState::Active);
@@ -23,21 +26,24 @@ impl Membership {
         told.iter().copied().find(|key| 2 * have(key) > count)
     }
 
-    /// The fingerprints of a node's key and of the cluster's, if they are known to differ.
+    /// Returns the fingerprints of the node's key and the cluster's key, in that order, if they are known to
+    /// differ.
     #[must_use]
     pub fn foreign_key(&self, replica: ReplicaId) -> Option<(KeyFingerprint, KeyFingerprint)> {
         let (theirs, cluster) = (*self.keys.get(&replica)?, self.cluster_key()?);
         (theirs != cluster).then_some((theirs, cluster))
     }
 
-    /// The other nodes whose key is not that of `own`, each with its fingerprint.
+    /// Returns the nodes whose cluster key differs from the key of `local_replica`, each with its key
+    /// fingerprint.
     pub fn other_keys(&self, own: ReplicaId) -> impl Iterator<Item = (&Node, KeyFingerprint)> {
         let ours = self.keys.get(&own).copied();
         let differ = self.keys.iter().filter(move |(_, theirs)| ours.is_some_and(|ours| ours != **theirs));
         differ.filter_map(|(replica, theirs)| Some((self.nodes.get(replica)?, *theirs)))
     }
 
-    /// Why a node that is not part of the layout yet must not become so; none if it may.
+    /// Returns an error if `local_replica` is still joining and has the wrong cluster key. Such a node must
+    /// not enter the layout.
     pub(super) fn refuses_key(&self, own: ReplicaId, key_file: &str) -> Option<MembershipError> {
         let is_joining = self.nodes.get(&own).is_some_and(|node| node.state == NodeState::Joining);
         let (ours, theirs) = self.foreign_key(own).filter(|_| is_joining)?;

@@ -1,4 +1,4 @@
-//! What a node is told about itself and about the pace of Raft.
+//! The settings for this node's identity and for Raft.
 
 use std::time::Duration;
 
@@ -7,69 +7,71 @@ use sojourn_base::security::KeyFingerprint;
 
 use super::MembershipError;
 
-/// A node's place in its cluster, as its operator configured it.
+/// This node's identity and join settings, from its configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalNode {
-    /// The cluster it belongs to.
+    /// The ID of the cluster that this node belongs to.
     pub cluster_id: String,
-    /// Its name, unique in the cluster; the one in its certificate.
+    /// The node's name. It is unique in the cluster, and matches the node's certificate.
     pub name: String,
-    /// Its region; the one in its certificate.
+    /// The node's region, which matches the node's certificate.
     pub region: String,
-    /// `host:port` where nodes and clients reach it.
+    /// The `host:port` address at which peers and clients reach this node.
     pub advertise: String,
-    /// Its share of partitions relative to other nodes of its region, 1 to 1000.
+    /// The node's share of partitions relative to the other nodes in its region, from 1 to 1000.
     pub weight: u32,
-    /// Its availability zone; empty if it has none.
+    /// The node's availability zone, or empty if it has none.
     pub zone: String,
-    /// It founds the cluster if its disk is empty, unless it is told that there is one.
+    /// Whether this node creates the cluster if its disk is empty and it finds no existing cluster.
     pub bootstrap: bool,
-    /// How long a founder waits for word of the cluster, before it founds one though too few of the
-    /// seeds have answered; none: for ever.
+    /// How long a bootstrap node looks for an existing cluster before it creates one even though too few
+    /// seeds have responded. With `None`, the node never bootstraps without those responses.
     pub bootstrap_wait: Option<Duration>,
-    /// `host:port` of nodes to join through.
+    /// The `host:port` addresses of the nodes to contact in order to join.
     pub seeds: Vec<String>,
-    /// Of its cluster key; none: it is not told, and none is compared.
+    /// The fingerprint of this node's cluster key. With `None`, the node neither announces nor compares its
+    /// key.
     pub key_fingerprint: Option<KeyFingerprint>,
-    /// Where that key is, for messages.
+    /// The path of the cluster key file, for error messages.
     pub key_file: String,
 }
 
-/// The largest weight of a node.
+/// The maximum weight of a node.
 pub const WEIGHT_MAX: u32 = 1000;
 
-/// Tuning of the membership, and the layout of a new cluster.
+/// The Raft and membership tuning settings, and the partition settings for a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct MembershipConfig {
-    /// The leader's heartbeat, and the deadline of each Raft call. Must exceed
-    /// the longest round trip between regions. 500 by default.
+    /// The leader's heartbeat interval, which is also the timeout for Raft requests. Must exceed the longest
+    /// round-trip time between regions. Defaults to 500 ms.
     pub heartbeat_ms: u64,
-    /// The shortest election time-out; more than the heartbeat. 1500 by default.
+    /// The minimum election timeout. Must exceed `heartbeat_ms`. Defaults to 1,500 ms.
     pub election_timeout_ms_min: u64,
-    /// The longest election time-out; more than the shortest. 3000 by default.
+    /// The maximum election timeout. Must exceed the minimum. Defaults to 3,000 ms.
     pub election_timeout_ms_max: u64,
-    /// Most voters: 1, 3, 5 (default) or 7. All other nodes are learners.
+    /// The maximum number of Raft voters: 1, 3, 5 (the default) or 7. All other nodes are learners.
     pub voters_max: u32,
-    /// How long a start waits to be let into its cluster. 60 000 by default.
+    /// How long a starting node tries to join its cluster. Defaults to 60,000 ms.
     pub join_timeout_ms: u64,
-    /// How long a change may take to be committed. 10 000 by default.
+    /// How long to wait for a membership change to be committed. Defaults to 10,000 ms.
     pub propose_timeout_ms: u64,
-    /// The deadline of one call to another node. 3000 by default.
+    /// The timeout for one request to another node. Defaults to 3,000 ms.
     pub call_timeout_ms: u64,
-    /// The longest pause between attempts to join or to propose. 1000 by default.
+    /// The maximum backoff between attempts to join or to propose a change. Defaults to 1,000 ms.
     pub retry_pause_ms_max: u64,
-    /// How often the leader looks for something to put right. 1000 by default.
+    /// How often the leader checks that Raft's voters and learners match the cluster state. Defaults to 1,000
+    /// ms.
     pub reconcile_interval_ms: u64,
-    /// Raft log entries between two snapshots. 64 by default.
+    /// The number of Raft log entries between snapshots. Defaults to 64.
     pub snapshot_entries: u64,
-    /// Largest message between nodes, in bytes. 4 MiB by default.
+    /// The maximum size of a membership message between nodes, in bytes. Defaults to 4 MiB.
     pub message_bytes_max: usize,
-    /// Partitions of a new cluster: a power of two from 1 to 65 536, 256 by
-    /// default. Later changes of this value have no effect.
+    /// The number of partitions in a new cluster: a power of two from 1 to 32,768. Defaults to 256. Changing
+    /// it after bootstrap has no effect.
     pub partition_count: u32,
-    /// Replicas of a partition in each region of a new cluster: 1 to 7, 3 by
-    /// default. Later changes of this value have no effect.
+    /// The number of replicas of each partition per region in a new cluster, from 1 to 7. Defaults to 3.
+    /// Changing it after bootstrap has no effect.
     pub replicas_per_region: u32,
 }
 
@@ -94,10 +96,10 @@ impl Default for MembershipConfig {
 }
 
 impl MembershipConfig {
-    /// Checks each value and how they fit together.
+    /// Checks that the settings are in range and consistent with each other.
     ///
     /// # Errors
-    /// Names the setting that is wrong and what is allowed.
+    /// Returns an error that names the invalid setting and its allowed values.
     pub fn validate(&self) -> Result<(), MembershipError> {
         let positive = [
             ("heartbeat_ms", self.heartbeat_ms),
@@ -133,15 +135,15 @@ impl MembershipConfig {
 }
 
 impl LocalNode {
-    /// The seeds but for this node.
+    /// Returns the seed addresses, excluding this node's own address.
     pub(super) fn other_seeds(&self) -> impl Iterator<Item = &String> {
         self.seeds.iter().filter(|seed| **seed != self.advertise)
     }
 
-    /// Checks each value.
+    /// Checks that the identity settings are present and in range.
     ///
     /// # Errors
-    /// Names the setting that is wrong and what is allowed.
+    /// Returns an error that names the invalid setting and its allowed values.
     pub fn validate(&self) -> Result<(), MembershipError> {
         require(!self.cluster_id.is_empty(), "cluster_id", "must not be empty")?;
         require(!self.name.is_empty(), "name", "must not be empty")?;

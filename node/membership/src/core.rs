@@ -1,4 +1,4 @@
-//! What the parts of a running membership share.
+//! The state that all membership tasks share, and the logic for proposing changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +21,7 @@ use super::{
     MembershipWatch, NodeState,
 };
 
+/// The state that the membership's background tasks and gRPC service share.
 pub(super) struct Core {
     pub(super) raft: Raft,
     pub(super) replica: ReplicaId,
@@ -29,27 +30,28 @@ pub(super) struct Core {
     pub(super) peers: Peers,
     pub(super) meeting: Meeting,
     pub(super) view: MembershipWatch,
-    /// What Raft has committed, as this node has applied it.
+    /// The committed cluster state, as far as this node has applied the Raft log.
     pub(super) states: watch::Receiver<Arc<ClusterState>>,
     pub(super) verdict: Arc<Verdict>,
     pub(super) env: Environment,
     pub(super) disk: Disk,
     pub(super) log: LogStore,
     pub(super) introductions: Introductions,
-    /// When a leader spoke to this node last, by its monotonic clock.
+    /// The monotonic time at which this node last received a request from a Raft leader.
     pub(super) leader_heard: Mutex<Duration>,
-    /// By the same clock; see `abstention`.
+    /// The monotonic time until which this node stays out of elections. See the `abstention` module.
     pub(super) abstains_until: Mutex<Duration>,
 }
 
-/// Where a change has to go.
+/// The result of submitting a change to the local Raft instance.
 enum Route {
     Committed(ChangeOutcome),
     Leader(RaftPeer),
 }
 
 impl Core {
-    /// Makes a change, here or at the leader, and asks again until time is up.
+    /// Commits a change, forwarding it to the leader if necessary. Retries transient errors until `timeout`
+    /// expires.
     pub(super) async fn propose_within(
         &self,
         timeout: Duration,
@@ -72,9 +74,12 @@ impl Core {
         }
     }
 
-    /// A joining node becomes part of the layout only once it has told its cluster key, or runs a
-    /// release that tells none, and the key is the cluster's: it may have joined through a node
-    /// that does not ask.
+    /// Returns whether the node's cluster key allows it to be part of the layout. Only joining nodes are
+    /// checked.
+    ///
+    /// A joining node passes once it has exchanged announcements with this node, unless its key is known to
+    /// be wrong. The check is needed because the node may have joined through an earlier release that does
+    /// not compare keys.
     pub(super) fn may_take_part(&self, view: &Membership, replica: ReplicaId) -> bool {
         let is_joining = view.nodes.get(&replica).is_some_and(|node| node.state == NodeState::Joining);
         !is_joining || self.meeting.has_met(replica) && view.foreign_key(replica).is_none()
@@ -93,7 +98,8 @@ impl Core {
         }
     }
 
-    /// Makes a change that another node has passed on: only if this node leads.
+    /// Commits a change if this node is the leader. Unlike `propose_within`, this never forwards or retries
+    /// the change.
     pub(super) async fn propose_as_leader(&self, change: &Change) -> Result<ChangeOutcome, MembershipError> {
         let timeout = Duration::from_millis(self.config.call_timeout_ms);
         match self.propose_here(change, timeout).await? {
@@ -114,6 +120,8 @@ impl Core {
                 let leader = forward.leader_id.map(replica_of);
                 let peer = |id| self.view.borrow().nodes.get(&id).map(RaftPeer::of);
                 let known = leader.and_then(peer);
+                // Prefer the leader's address from the view, because Raft only knows the address with which a
+                // node was added. Never forward a change to this node itself.
                 let peer = known.or(forward.leader_node).filter(|_| leader != Some(self.replica));
                 peer.map(Route::Leader).ok_or_else(|| no_leader("a leader election is in progress"))
             }
@@ -127,7 +135,7 @@ fn no_leader(detail: &str) -> MembershipError {
     MembershipError::NoLeader { detail: detail.to_owned() }
 }
 
-/// Doubling pauses with jitter, so that nodes that start together do not ask together.
+/// Exponential backoff with jitter, so that nodes that start together do not retry together.
 pub(super) struct Backoff {
     pause_ms: u64,
     pause_ms_max: u64,

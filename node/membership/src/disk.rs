@@ -1,4 +1,4 @@
-//! The membership's part of a node's disk.
+//! Asynchronous access to the membership data in the node's store.
 
 use std::sync::Arc;
 
@@ -9,7 +9,8 @@ use sojourn_storage::store::keys::{RaftKey, StoreKey, frame, unframe};
 use sojourn_storage::store::{Batch, Store, StoreError, Tree};
 use tokio::sync::watch;
 
-/// Runs work on the store where it does not hold up other tasks. Clones are the same disk.
+/// A handle that runs store operations without blocking other tasks. Clones share the same store and failure
+/// state.
 #[derive(Clone)]
 pub struct Disk {
     store: Arc<dyn Store>,
@@ -18,25 +19,27 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Of a store, with `spawn` to run the work.
+    /// Creates a handle that uses `spawn` to run blocking operations on `store`.
     #[must_use]
     pub fn new(store: Arc<dyn Store>, spawn: Arc<dyn Spawn>) -> Self {
         Self { store, spawn, failure: Arc::default() }
     }
 
-    /// Completes once the disk has failed under any work, even a read, whoever asked for it. Corrupt values are no such
-    /// failure.
+    /// Waits until any operation on this disk, including a read, fails with a disk error, and returns that
+    /// error. A corrupt value does not count as a disk error.
     pub(super) async fn failed(&self) -> StoreError {
         let mut failure = self.failure.subscribe();
         loop {
             if let Some(error) = &*failure.borrow_and_update() {
                 return error.clone();
             }
-            // The sender lives as long as this disk.
+            // This cannot fail, because `self` owns the sender.
             let _ = failure.changed().await;
         }
     }
 
+    /// Runs `work` on the store without blocking other tasks, and records the first disk error for
+    /// `wait_for_failure`.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce(&dyn Store) -> Result<T, StoreError> + Send + 'static,
@@ -60,7 +63,7 @@ impl Disk {
         self.spawn.run_blocking(work).await.unwrap_or_else(|| Err(dropped()))
     }
 
-    /// Reads a value of Raft's.
+    /// Reads and decodes the value stored under a Raft key.
     pub(super) async fn read<T: DeserializeOwned + Send + 'static>(
         &self,
         key: RaftKey,
@@ -68,7 +71,7 @@ impl Disk {
         self.run(move |store| read(store, key)).await
     }
 
-    /// Applies a batch and syncs.
+    /// Applies a batch and syncs it to disk.
     pub(super) async fn write(&self, batch: Batch) -> Result<(), StoreError> {
         let work = move |store: &dyn Store| {
             store.apply(batch)?;
@@ -78,18 +81,18 @@ impl Disk {
     }
 }
 
-/// Reads a value of Raft's.
+/// Reads and decodes the value stored under a Raft key. Blocks on the store.
 pub(super) fn read<T: DeserializeOwned>(store: &dyn Store, key: RaftKey) -> Result<Option<T>, StoreError> {
     store.get(Tree::Raft, &key.encode())?.map(|value| from_value(&value)).transpose()
 }
 
-/// Adds a value of Raft's to a batch.
+/// Encodes `value` and adds it to `batch` under a Raft key.
 pub(super) fn put(batch: &mut Batch, key: RaftKey, value: &impl Serialize) -> Result<(), StoreError> {
     batch.put(Tree::Raft, key.encode(), frame(&encode(value)?));
     Ok(())
 }
 
-/// Takes a stored value apart.
+/// Decodes a stored value after removing its framing.
 pub(super) fn from_value<T: DeserializeOwned>(value: &[u8]) -> Result<T, StoreError> {
     decode(unframe("the membership state", value)?)
 }

@@ -1,9 +1,8 @@
-//! Keeps candidates from colliding for ever.
+//! Adds a random delay between election attempts, to prevent repeated split votes.
 //!
-//! Raft draws its election time-out once a run and looks at the clock only once
-//! a tick, so two nodes may stand for election together again and again. Here
-//! each lost election is followed by a random pause, as Raft's paper has it, in
-//! which the node votes but does not stand.
+//! openraft picks its election timeout once per process and checks the clock only once per tick, so two nodes
+//! could keep becoming candidates at the same time. This task pauses for a random time after each candidacy,
+//! as the Raft paper recommends. During the pause the node still votes, but does not start an election.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +11,8 @@ use sojourn_base::env::Rng;
 
 use super::core::Core;
 
-/// Runs until the node shuts down.
+/// Disables elections for a random time whenever this node becomes a candidate. Runs until the node shuts
+/// down.
 pub(super) async fn run(core: Arc<Core>) {
     let mut metrics = core.raft.metrics();
     let mut term_seen = 0;
@@ -25,6 +25,7 @@ pub(super) async fn run(core: Arc<Core>) {
         let pause_ms = core.env.rng.with(|rng| rng.random_range(0..=core.config.election_timeout_ms_max));
         core.raft.runtime_config().elect(false);
         tokio::time::sleep(Duration::from_millis(pause_ms)).await;
+        // Do not enable elections for a node that must still abstain after a restore.
         core.raft.runtime_config().elect(!core.is_abstaining());
     }
 }

@@ -1,4 +1,4 @@
-//! What can go wrong with the membership.
+//! The errors of the membership module.
 
 use sojourn_base::security::KeyFingerprint;
 use sojourn_model::session::ReplicaId;
@@ -6,40 +6,40 @@ use sojourn_storage::store::StoreError;
 
 use super::{NodeState, Refusal};
 
-/// A failure of the membership. None of them stops sessions, unless the node may not run at all.
+/// A membership error. It affects sessions only if it means that the node must stop.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum MembershipError {
-    /// A setting is wrong.
+    /// A configuration setting is invalid.
     #[error("{setting} {rule}")]
     Configuration {
-        /// Which.
+        /// The name of the invalid setting.
         setting: &'static str,
-        /// What is allowed.
+        /// The rule that the setting violates.
         rule: &'static str,
     },
-    /// The disk belongs to another node or cluster.
+    /// The data directory belongs to another node or cluster.
     #[error(
         "the data directory belongs to {what} {on_disk:?}, but the configuration specifies {configured:?}; \
          use the correct directory, or an empty one to join as a new node"
     )]
     ForeignDisk {
-        /// What differs: cluster or node.
+        /// The identifier that differs: `"cluster"` or `"node"`.
         what: &'static str,
-        /// What the disk says.
+        /// The value that is stored in the data directory.
         on_disk: String,
-        /// What the configuration says.
+        /// The value in the configuration.
         configured: String,
     },
-    /// This node's id was removed from the cluster.
+    /// This node was permanently removed from the cluster.
     #[error(
         "replica {replica} was permanently removed from the cluster; start with an empty data directory to \
          join as a new node"
     )]
     Removed {
-        /// The id.
+        /// This node's replica ID.
         replica: ReplicaId,
     },
-    /// The node's cluster key is not the cluster's.
+    /// This node's cluster key differs from the key of the other nodes.
     #[error(
         "WRONG_CLUSTER_KEY: this node's cluster key has fingerprint {ours}, but the cluster's key has \
          {theirs}; {key_file} (keys.cluster_key_file) must contain the same key as on the other nodes"
@@ -47,12 +47,12 @@ pub enum MembershipError {
     WrongClusterKey {
         /// The fingerprint of this node's key.
         ours: KeyFingerprint,
-        /// That of the cluster's.
+        /// The fingerprint of the cluster's key.
         theirs: KeyFingerprint,
-        /// The file.
+        /// The path of this node's cluster key file.
         key_file: String,
     },
-    /// The data directory was written under another cluster key.
+    /// The data directory was written with a different cluster key.
     #[error(
         "WRONG_CLUSTER_KEY: the data directory was written with a cluster key that has fingerprint \
          {on_disk}, but the key in {key_file} (keys.cluster_key_file) has {ours}; use the same key as the \
@@ -60,14 +60,14 @@ pub enum MembershipError {
          replace the node"
     )]
     OtherKeyOnDisk {
-        /// The fingerprint of the key that it was written with.
+        /// The fingerprint of the key that the data directory was written with.
         on_disk: KeyFingerprint,
-        /// That of the key now.
+        /// The fingerprint of the key that is configured now.
         ours: KeyFingerprint,
-        /// The file.
+        /// The path of this node's cluster key file.
         key_file: String,
     },
-    /// The founder's disk is empty, but its cluster exists.
+    /// The bootstrap node's data directory is empty, but its cluster already exists.
     #[error(
         "cluster {cluster_id:?} already exists{}, but the data directory of node {name:?} is empty; if its \
          data was lost, run `sojourn node replace {name}` on another node, list other nodes in node.seeds, \
@@ -75,87 +75,88 @@ pub enum MembershipError {
         member.as_ref().map(|member| format!(" (reported by node {member:?})")).unwrap_or_default()
     )]
     DiskLost {
-        /// This node.
+        /// This node's name.
         name: String,
-        /// The cluster.
+        /// The ID of the existing cluster.
         cluster_id: String,
-        /// Who has shown that it exists.
+        /// The name of the member that reported the existing cluster, if known.
         member: Option<String>,
     },
-    /// This node has founded a cluster that another node knows to be older.
+    /// This node bootstrapped a second cluster after losing its data, and a member of the original cluster
+    /// has contacted it.
     #[error(
         "node {member:?} belongs to an older cluster {cluster_id:?}, in which node {name:?} has a different \
          data directory: this node lost its data and bootstrapped a second cluster. Empty its data \
          directory, run `sojourn node replace {name}` on another node, and restart this node"
     )]
     FoundedTwice {
-        /// This node.
+        /// This node's name.
         name: String,
-        /// The cluster.
+        /// The cluster ID that both clusters use.
         cluster_id: String,
-        /// A member of the older one.
+        /// The name of the original cluster's member that contacted this node.
         member: String,
     },
-    /// The other node belongs to another cluster.
+    /// The contacted node belongs to a different cluster.
     #[error("{detail}")]
     WrongCluster {
-        /// Which clusters.
+        /// The peer's error message, which names both clusters.
         detail: String,
     },
-    /// The cluster's rules do not allow the change.
+    /// The change violates the cluster's membership rules.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// Another node refused the call for good.
+    /// Another node rejected the request, and a retry will not help.
     #[error("{peer} rejected the request: {detail}")]
     RefusedByPeer {
-        /// Its address.
+        /// The address of the rejecting node.
         peer: String,
-        /// What it said.
+        /// The error message from the rejecting node.
         detail: String,
     },
-    /// The cluster has no leader that can be reached; nothing was changed as far as this node knows.
+    /// No Raft leader is reachable. As far as this node knows, the change was not applied.
     #[error("cannot change the membership because no Raft leader is reachable: {detail}")]
     NoLeader {
-        /// The last failure.
+        /// A description of the most recent failure.
         detail: String,
     },
-    /// The other node did not answer.
+    /// The contacted node did not respond, or is still starting.
     #[error("{peer} is unreachable: {detail}")]
     Unreachable {
-        /// Its address.
+        /// The address of the unreachable node.
         peer: String,
-        /// The failure.
+        /// A description of the connection failure.
         detail: String,
     },
-    /// Neither on disk nor from a seed did the node find a cluster.
+    /// The node has no cluster on disk, and no seeds through which to join one.
     #[error(
         "no cluster to join: list other nodes in node.seeds, or set node.founder to this node's name to \
          bootstrap a new cluster"
     )]
     NoCluster,
-    /// No seed let the node in.
+    /// The node could not join through any seed before the join timeout.
     #[error("could not join the cluster within {timeout_ms} ms: {detail}")]
     JoinTimedOut {
-        /// `join_timeout_ms`.
+        /// The configured `join_timeout_ms`.
         timeout_ms: u64,
-        /// The last failure.
+        /// A description of the most recent failure.
         detail: String,
     },
-    /// A lost majority cannot be replaced from this disk.
+    /// Recovery from a lost majority is not allowed on this node.
     #[error(transparent)]
     Unfit(#[from] super::recovery::Unfit),
-    /// The disk failed.
+    /// A disk operation failed.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Raft stopped.
+    /// The Raft instance has stopped.
     #[error("the membership service stopped: {detail}")]
     Stopped {
-        /// Why.
+        /// The reason that Raft stopped.
         detail: String,
     },
 }
 
-/// Fails if a node in this state may not run.
+/// Returns [`MembershipError::Removed`] if `state` is `Removed`.
 pub(super) fn must_not_be_removed(replica: ReplicaId, state: NodeState) -> Result<(), MembershipError> {
     match state {
         NodeState::Removed => Err(MembershipError::Removed { replica }),

@@ -1,4 +1,4 @@
-//! Who this disk belongs to.
+//! Records which node and cluster a data directory belongs to.
 
 use std::fmt::Write;
 
@@ -13,24 +13,28 @@ use sojourn_storage::store::{Batch, StoreError};
 use super::disk::Disk;
 use super::{Candidate, LocalNode, MembershipError};
 
-/// Written before the node first speaks to anybody, so that asking twice is asking once.
+/// The identity of a data directory. It is saved before the node contacts any peer, so that a repeated join
+/// request gets the same replica ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskIdentity {
-    /// 16 random bytes, drawn once.
+    /// A random ID that is generated once for each data directory.
     store_id: [u8; 16],
-    /// None until the cluster has allotted it.
+    /// The node's replica ID, or `None` until the cluster has assigned one.
     pub replica: Option<ReplicaId>,
-    /// The weight in the node's file when it last told the cluster one.
+    /// The configured weight that this node last announced to the cluster.
     told_weight: Option<u32>,
-    /// The cluster key of this start; the disk names it once the node is let in with it.
+    /// The fingerprint of the configured cluster key. It is saved to disk only after the node has joined with
+    /// that key.
     key: Option<KeyFingerprint>,
 }
 
 impl DiskIdentity {
-    /// Reads the disk's identity and checks that it is this node's, or draws one for an empty disk.
+    /// Loads the identity from disk and checks that it matches this node. Generates and saves a new identity
+    /// if the disk is empty.
     ///
     /// # Errors
-    /// The disk is of another node or cluster, or fails.
+    /// Fails if the disk belongs to another node or cluster, was written with a different cluster key, or
+    /// cannot be accessed.
     pub async fn load(disk: &Disk, local: &LocalNode, rng: &SharedRng) -> Result<Self, MembershipError> {
         let read = disk.run(|store| {
             let owner = (ClusterId::get(store)?, NodeName::get(store)?, SealFingerprint::get(store)?);
@@ -50,6 +54,8 @@ impl DiskIdentity {
         if let (Some(StoreId(store_id)), Some(_)) = (store_id, replica) {
             return Ok(Self { store_id, replica, told_weight, key });
         }
+        // Reuse the store ID of an earlier start that did not finish joining, because the cluster may already
+        // know it.
         let store_id = store_id.unwrap_or_else(|| StoreId(rng.with(|rng| rng.random())));
         let mut batch = Batch::default();
         store_id.put(&mut batch);
@@ -59,10 +65,10 @@ impl DiskIdentity {
         Ok(Self { store_id: store_id.0, replica, told_weight, key })
     }
 
-    /// Remembers the id that the cluster allotted, and the key that values are sealed with.
+    /// Saves the replica ID that the cluster assigned, along with the fingerprint of the cluster key.
     ///
     /// # Errors
-    /// The disk fails.
+    /// Fails if the disk write fails.
     pub async fn allot(&mut self, disk: &Disk, replica: ReplicaId) -> Result<(), StoreError> {
         self.replica = Some(replica);
         let mut batch = Batch::default();
@@ -73,18 +79,18 @@ impl DiskIdentity {
         disk.write(batch).await
     }
 
-    /// Remembers that the cluster was told the weight in this node's file. From here on a weight that
-    /// an operator sets holds until the file says another one.
+    /// Records that the configured weight was announced to the cluster. From then on, a weight that an
+    /// operator sets survives restarts until the configured weight changes.
     ///
     /// # Errors
-    /// The disk fails.
+    /// Fails if the disk write fails.
     pub async fn weight_told(disk: &Disk, local: &LocalNode) -> Result<(), StoreError> {
         let mut batch = Batch::default();
         ConfiguredWeight(local.weight).put(&mut batch);
         disk.write(batch).await
     }
 
-    /// Who asks to be let in.
+    /// Builds the description of this node that is sent in join requests.
     #[must_use]
     pub fn candidate(&self, local: &LocalNode) -> Candidate {
         Candidate {
@@ -109,7 +115,7 @@ fn belongs(what: &'static str, on_disk: Option<String>, configured: &str) -> Res
     }
 }
 
-/// As lower-case hexadecimal.
+/// Encodes bytes as lowercase hexadecimal.
 pub(super) fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
         // Writing to a string cannot fail.
@@ -118,7 +124,7 @@ pub(super) fn hexadecimal(bytes: &[u8]) -> String {
     })
 }
 
-/// The bytes of lower-case hexadecimal, or none if it is something else.
+/// Decodes hexadecimal text. Returns `None` if the text is not valid hexadecimal.
 pub(super) fn from_hexadecimal(text: &str) -> Option<Vec<u8>> {
     let digits: Vec<u32> = text.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
     let byte = |pair: &[u32]| u8::try_from(pair.first()? * 16 + pair.get(1)?).ok();

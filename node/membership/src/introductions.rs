@@ -1,8 +1,9 @@
-//! Nodes that call before this one has heard of them.
+//! Verifies peers that send Raft requests before this node knows that they are members.
 //!
-//! A node that was away may be called by a leader that joined meanwhile: it can catch up only if it
-//! listens. But a certificate alone is no membership: a removed node has one too, and so may a machine
-//! that never joined. So another member is asked first. The caller tries again after a moment anyway.
+//! A node that was down may be contacted by a leader that joined in the meantime, and it can catch up only by
+//! accepting that leader. However, a certificate does not prove membership: a removed node has one too, and
+//! so may a machine that never joined. This node therefore rejects the request and checks with another
+//! member. The peer retries shortly afterward.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use super::peers::within;
 use super::raft_types::RaftPeer;
 use super::{Node, NodeState};
 
-/// Who says that it calls, with the name and region of its certificate.
+/// The replica ID that a calling node claims, with the name and region from its certificate.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Caller {
     pub(super) replica: ReplicaId,
@@ -26,21 +27,22 @@ pub(super) struct Caller {
     pub(super) region: String,
 }
 
-/// Members that others have told this node about, and that it does not know from Raft yet.
+/// Tracks peers whose membership another member has confirmed, but that this node has not yet learned of
+/// through Raft.
 #[derive(Debug, Default)]
 pub(super) struct Introductions {
     told: Mutex<BTreeSet<Caller>>,
-    /// One question at a time, however often somebody knocks.
+    /// Whether a verification is in progress. Only one runs at a time, however often unknown peers call.
     asking: AtomicBool,
 }
 
 impl Core {
-    /// Whether another member has vouched for a caller.
+    /// Returns whether another member has confirmed that `caller` belongs to the cluster.
     pub(super) fn is_introduced(&self, caller: &Caller) -> bool {
         self.introductions.told.lock().contains(caller)
     }
 
-    /// Takes note of the members that one of them has told.
+    /// Records the nodes in another member's node list as confirmed members. Removed nodes are skipped.
     pub(super) fn introduce(&self, nodes: &BTreeMap<ReplicaId, Node>) {
         let living = nodes.values().filter(|node| node.state != NodeState::Removed);
         let callers = living.map(|node| Caller {
@@ -51,7 +53,8 @@ impl Core {
         self.introductions.told.lock().extend(callers);
     }
 
-    /// Asks in the background whether somebody who called is a member.
+    /// Starts a background task that checks `caller` with other members, unless such a task is already
+    /// running.
     pub(super) fn ask_about(self: &Arc<Self>, caller: Caller) {
         if self.introductions.asking.swap(true, Ordering::AcqRel) {
             return;
@@ -71,9 +74,10 @@ impl Core {
         self.env.spawn.spawn("membership introduction", Box::pin(ask));
     }
 
-    /// Asks the members that this node knows, but not one under the caller's own name.
+    /// Queries the known members, and returns whether any of them lists `caller` as a member.
     async fn is_member_elsewhere(&self, caller: &Caller) -> bool {
         let known = self.view.borrow().nodes.clone();
+        // Skip members that have the caller's name, so that a caller cannot vouch for itself.
         let is_asked = |node: &&Node| {
             node.state != NodeState::Removed && node.replica != self.replica && node.name != caller.name
         };

@@ -1,4 +1,4 @@
-//! How a node is let into its cluster.
+//! Joins a cluster by sending join requests to seed nodes.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use super::core::Backoff;
 use super::peers::{Peers, is_passing};
 use super::{Candidate, ClusterState, MembershipConfig, MembershipError};
 
-/// Asks one node after another, again and again, until one lets this node in,
-/// one refuses for good, or `join_timeout_ms` is over.
+/// Tries the seeds repeatedly until one admits this node, one rejects it permanently, or `join_timeout_ms`
+/// expires. Returns the assigned replica ID and the seed's cluster state.
 pub(super) async fn join(
     seeds: &[String],
     candidate: &Candidate,
@@ -43,7 +43,7 @@ pub(super) async fn join(
     }
 }
 
-/// Asks each node once; the first answer that settles the matter counts.
+/// Sends one join request to each seed in turn, and stops at the first success or permanent rejection.
 pub(super) async fn ask_each(
     seeds: &[String],
     candidate: &Candidate,
@@ -65,7 +65,8 @@ async fn ask_in_turn<'s>(
             on_unreachable(seed);
         }
         match answer {
-            // That a cluster is there weighs more than that a node is not.
+            // An unreachable seed must not replace an earlier, more informative error, such as a cluster
+            // without a leader.
             Err(MembershipError::Unreachable { .. }) if !matches!(last, MembershipError::NoCluster) => {}
             Err(error) if is_passing(&error) => last = error,
             settled => return settled,

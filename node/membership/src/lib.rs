@@ -1,13 +1,16 @@
-//! Who belongs to the cluster. Raft holds this and nothing else.
+//! Cluster membership, which is the only state that Sojourn stores in Raft.
 //!
-//! The rest of the node sees only a watched [`Membership`], which it may read at
-//! any time: nothing here ever blocks a session, with or without a leader.
+//! The rest of the node only watches a [`Membership`] value, which it can read at any time. Session requests
+//! therefore never wait for this module, even when there is no Raft leader.
 //!
-//! [`Members::start`] founds a cluster, joins one or comes back to it. What Raft
-//! agrees on is [`ClusterState`], changed by its pure `apply`; the leader brings
-//! Raft's own members in line with it in small idempotent steps (`reconcile`).
-//! Where nodes are is known sooner than committed (`addresses`); a cluster is founded
-//! once (`founding`), and its nodes have one cluster key (`cluster_key`).
+//! [`MembershipHandle::start`] bootstraps a cluster, joins one, or resumes from disk. Raft replicates a
+//! [`ClusterState`], which changes only through its pure `apply` method. The main submodules are:
+//!
+//! - `reconcile`: the leader updates Raft's voters and learners to match the state, in small idempotent
+//!   steps.
+//! - `addresses`: nodes exchange their addresses directly, without waiting for a Raft commit.
+//! - `bootstrap`: ensures that a cluster is created only once.
+//! - `cluster_key`: checks that all nodes use the same cluster key.
 
 mod abstention;
 mod addresses;

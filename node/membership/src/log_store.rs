@@ -1,8 +1,7 @@
-//! Raft's log and vote, in the node's store.
+//! Stores the Raft log and vote in the node's store.
 //!
-//! Every write is synced before Raft hears of it, as its proof demands. The log
-//! is short (see `snapshot_entries`) and membership changes are rare, so nothing
-//! is cached.
+//! Every write is synced before it is reported to Raft, as Raft's safety requires. Nothing is cached, because
+//! the log is short (see `snapshot_entries`) and membership changes are rare.
 
 use std::fmt::Debug;
 use std::ops::{Bound, RangeBounds};
@@ -26,13 +25,15 @@ impl LogStore {
         Self { disk }
     }
 
-    /// Term and index of the last entry; zeros if there is none.
+    /// Returns the term and index of the last log entry, or `(0, 0)` if there is none.
     pub(super) async fn end(&self) -> Result<(u64, u64), MembershipError> {
         let state = self.clone().get_log_state().await;
         let state = state.map_err(|error| MembershipError::Stopped { detail: error.to_string() })?;
         Ok(state.last_log_id.map_or((0, 0), |last| (last.leader_id.term, last.index)))
     }
 
+    /// Deletes the log entries in `range`. If `purged` is given, stores it as the last purged log ID in the
+    /// same atomic batch.
     async fn remove(&self, range: KeyRange, purged: Option<LogId>) -> Result<(), StoreError> {
         let removal = move |store: &dyn Store| {
             let mut batch = Batch::default();
@@ -49,7 +50,7 @@ impl LogStore {
     }
 }
 
-/// From an index to the end of the log.
+/// Returns the key range from `index` to the end of the log.
 fn since(index: u64) -> KeyRange {
     KeyRange { from: RaftKey::Log(index).encode(), to: RaftKey::log_end() }
 }
@@ -76,9 +77,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
         read.await.map_err(|error| StorageIoError::read_logs(AnyError::new(&error)).into())
     }
 
-    /// Nothing if the first of them is gone. Those behind it, sent as if they were the first,
-    /// would leave the receiver a log with a gap in it: openraft asks for them when a
-    /// follower turns out to have less than it once confirmed.
+    /// Returns the entries in `start..end`, or no entries if the entry at `start` has been purged.
+    ///
+    /// openraft requests purged entries when a follower turns out to have fewer entries than it once
+    /// acknowledged. Returning only the later entries would leave a gap in the follower's log.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
         let entries = self.try_get_log_entries(start..end).await?;
         let is_whole = entries.first().is_none_or(|first| first.log_id.index == start);
@@ -93,6 +95,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let read = self.disk.run(|store| {
             let purged: Option<LogId> = disk::read(store, RaftKey::LastPurged)?;
             let last = store.last_before(Tree::Raft, &RaftKey::log_end())?;
+            // The same tree also stores the vote and the state machine, so the key that was found may not be
+            // a log entry.
             let last = last.filter(|(key, _)| matches!(RaftKey::decode(key), Ok(RaftKey::Log(_))));
             let last: Option<Entry> = last.map(|(_, value)| disk::from_value(&value)).transpose()?;
             let last_log_id = last.map(|entry| entry.log_id).or(purged);

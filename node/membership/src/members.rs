@@ -1,4 +1,4 @@
-//! The handle of a running membership.
+//! The handle through which the rest of the node uses the membership.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,8 @@ use super::service::MembershipRpc;
 use super::{Change, ChangeOutcome, Membership, MembershipConfig, MembershipError, MembershipWatch};
 use super::{Lobby, LocalNode, start};
 
-/// A node's part in the membership. Dropping it does not stop it; [`Members::shutdown`] does.
+/// A handle to this node's running membership service. Dropping the handle does not stop the service; call
+/// [`MembershipHandle::shutdown`].
 #[derive(Clone)]
 pub struct Members {
     pub(super) core: Arc<Core>,
@@ -26,18 +27,18 @@ pub struct Members {
 }
 
 impl Members {
-    /// Founds a cluster, joins one through the seeds, or comes back from disk.
+    /// Bootstraps a cluster, joins one through the seeds, or resumes from disk.
     ///
-    /// Returns as soon as the node has its replica id (and, if it founds the
-    /// cluster, is its first active node). Serve [`Members::service`] right
-    /// then: a joining node becomes active only once the leader reaches it.
-    /// Coming back needs no other node. Serve [`Lobby::service`] of `lobby` until then:
-    /// nodes that start together ask each other whether there is a cluster.
+    /// Returns as soon as the node has a replica ID. A bootstrap node also waits until it is the first active
+    /// node. Resuming from disk does not need any other node.
+    ///
+    /// While this function runs, serve [`StartupService::service`] of `startup_service`, because nodes that
+    /// start together ask each other whether a cluster exists. Afterward, serve [`MembershipHandle::service`]
+    /// immediately, because a joining node becomes active only once the leader reaches it.
     ///
     /// # Errors
-    /// A wrong setting, a disk of another cluster or node, an id that was
-    /// removed, a cluster that refuses the node, or none that lets it in within
-    /// `join_timeout_ms`.
+    /// Fails if a setting is invalid, the disk belongs to another cluster or node, this node was removed, the
+    /// cluster rejects the node, or the node cannot join within `join_timeout_ms`.
     pub async fn start(
         local: LocalNode,
         config: MembershipConfig,
@@ -49,37 +50,37 @@ impl Members {
         start::start(local, config, store, env, channels, lobby).await
     }
 
-    /// Follows the membership; the current one can be read at once.
+    /// Returns a receiver that provides the current membership and notifies of changes.
     #[must_use]
     pub fn watch(&self) -> MembershipWatch {
         self.core.view.clone()
     }
 
-    /// The membership as this node knows it now.
+    /// Returns this node's current view of the membership.
     #[must_use]
     pub fn current(&self) -> Arc<Membership> {
         self.core.view.borrow().clone()
     }
 
-    /// This node's id.
+    /// Returns this node's replica ID.
     #[must_use]
     pub fn replica_id(&self) -> ReplicaId {
         self.core.replica
     }
 
-    /// Makes a change, through the leader wherever it is.
+    /// Commits a membership change through the Raft leader.
     ///
     /// # Errors
-    /// A refusal by the cluster's rules, or no leader within `propose_timeout_ms`;
-    /// then the change may still be made. Changes are idempotent: ask again.
+    /// Fails if the cluster rejects the change, or if no leader commits it within `propose_timeout_ms`. After
+    /// a timeout, the change may still be committed. Changes are idempotent, so it is safe to retry.
     pub async fn propose(&self, change: &Change) -> Result<ChangeOutcome, MembershipError> {
         self.propose_within(self.propose_timeout(), change).await
     }
 
-    /// As [`Self::propose`], but no longer than `timeout`.
+    /// Commits a membership change like [`Self::propose`], but with the given timeout.
     ///
     /// # Errors
-    /// As [`Self::propose`].
+    /// Fails if the cluster rejects the change, or if no leader commits it within `timeout`.
     pub async fn propose_within(
         &self,
         timeout: Duration,
@@ -91,46 +92,50 @@ impl Members {
         }
     }
 
-    /// How long a change may take to be committed.
+    /// Returns the configured time limit for committing a change.
     #[must_use]
     pub fn propose_timeout(&self) -> Duration {
         Duration::from_millis(self.core.config.propose_timeout_ms)
     }
 
-    /// The most voters that the cluster is to have, as far as this node's configuration says.
+    /// Returns the maximum number of Raft voters, according to this node's configuration.
     #[must_use]
     pub fn voters_max(&self) -> u32 {
         self.core.config.voters_max
     }
 
-    /// Term and index of the last entry in this node's log; zeros if there is none.
+    /// Returns the term and index of the last entry in this node's Raft log, or `(0, 0)` if there is none.
     ///
     /// # Errors
-    /// The disk fails.
+    /// Fails if the disk read fails.
     pub async fn log_end(&self) -> Result<(u64, u64), MembershipError> {
         self.core.log.end().await
     }
 
-    /// Has this node look for another one that it has lost, until it has met it again.
+    /// Reports that the connection to a peer was lost. This node then keeps trying to reach the peer and
+    /// exchange addresses with it.
     pub fn meet_again(&self, replica: ReplicaId) {
         self.core.meeting.lose(replica);
     }
 
-    /// Resolves once the disk has failed under the membership. Raft ends by itself after a failure of its own, but not
-    /// after one of [`Self::log_end`] or of what is noted of other nodes' addresses.
+    /// Waits until any disk operation of the membership fails, and returns the error.
+    ///
+    /// Raft stops by itself when its own disk operations fail. This method also detects failures in
+    /// [`Self::log_end`] and in saving peer addresses.
     pub async fn disk_failed(&self) -> StoreError {
         self.core.disk.failed().await
     }
 
-    /// Resolves when this node may not run any longer: it was removed, or its disk failed.
+    /// Waits until this node must stop, for example because it was removed or its disk failed, and returns
+    /// the reason.
     pub async fn stopped(&self) -> MembershipError {
         let mut verdict = self.verdict.clone();
         let told = verdict.wait_for(Option::is_some).await.ok().and_then(|verdict| verdict.clone());
         told.unwrap_or(MembershipError::Stopped { detail: "the node is shutting down".to_owned() })
     }
 
-    /// How far each of Raft's members lags behind the leader's log, in entries;
-    /// empty unless this node leads.
+    /// Returns how many log entries each Raft member is behind the leader. The map is empty unless this node
+    /// is the leader.
     #[must_use]
     pub fn lag_entries(&self) -> BTreeMap<ReplicaId, u64> {
         let metrics = self.core.raft.metrics().borrow().clone();
@@ -142,8 +147,8 @@ impl Members {
         metrics.replication.unwrap_or_default().into_iter().map(lag).collect()
     }
 
-    /// The gRPC service for other nodes. It needs [`crate::security::PeerIdentity`]
-    /// as an extension of each request.
+    /// Returns the gRPC service for other nodes. Each request must carry a [`crate::security::PeerIdentity`]
+    /// extension.
     #[must_use]
     pub fn service(&self) -> MembershipServiceServer<MembershipRpc> {
         let bytes_max = self.core.config.message_bytes_max;
@@ -152,7 +157,7 @@ impl Members {
             .max_encoding_message_size(bytes_max)
     }
 
-    /// Stops. The node stays a member and may come back.
+    /// Stops Raft and the background tasks. The node remains a member of the cluster and can restart later.
     pub async fn shutdown(&self) {
         self.stop.cancel();
         let ended = tokio::time::timeout(Duration::from_secs(5), self.core.raft.shutdown());

@@ -1,4 +1,4 @@
-//! Raft's calls to its peers.
+//! Sends Raft requests to other nodes over gRPC.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,22 +21,24 @@ use super::publish::Verdict;
 use super::raft_types::{RaftPeer, TypeConfig, replica_of};
 use super::{MembershipError, MembershipWatch, Refusal, disk};
 
-/// Makes a [`Link`] to each of Raft's members.
+/// Creates a [`RaftClient`] for each Raft member.
 #[derive(Clone)]
 pub(super) struct Network {
     pub(super) peers: Peers,
     pub(super) view: MembershipWatch,
     pub(super) replica: ReplicaId,
-    /// Where this node is reached.
+    /// The address that this node advertises.
     pub(super) address: String,
     pub(super) retry_pause: Duration,
     pub(super) verdict: Arc<Verdict>,
 }
 
-/// Calls to one member.
+/// Sends Raft requests to one member.
 pub(super) struct Link {
     network: Network,
     target: u64,
+    /// The target's address and identity when it was added to Raft. Used only if the membership view does not
+    /// list the target.
     added_as: RaftPeer,
 }
 
@@ -58,13 +60,15 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 type CallError<E> = RPCError<u64, RaftPeer, RaftError<u64, E>>;
 
 impl Link {
-    /// Where the member is now.
+    /// Returns the target's current address and identity.
     fn peer(&self) -> RaftPeer {
         let view = self.network.view.borrow();
         let node = view.nodes.get(&replica_of(self.target));
         node.map_or_else(|| self.added_as.clone(), RaftPeer::of)
     }
 
+    /// Encodes and sends a Raft request, and decodes the response. Every failure other than a remote Raft
+    /// error is reported as an unreachable peer.
     async fn call<Answer, E>(
         &self,
         call: Call,
@@ -108,8 +112,10 @@ impl Link {
 }
 
 impl Network {
-    /// A removal is for ever, so whichever member tells this node of its own is to be believed. A leader that
-    /// lost its majority for a while, and was given up meanwhile, hears of it in no other way.
+    /// Stops this node if a peer's error response says that this node was removed.
+    ///
+    /// Removal is permanent, so a report from any member can be trusted. A leader that was removed while it
+    /// was partitioned from the majority has no other way to find out.
     fn heed(&self, status: &Status) {
         if let Ok(Refusal::Removed { replica }) = disk::decode(status.details())
             && replica == self.replica
@@ -119,7 +125,7 @@ impl Network {
     }
 }
 
-/// Why a member could not be asked.
+/// The error message of a Raft request that could not be completed.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Failed(String);

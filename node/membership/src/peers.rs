@@ -1,4 +1,4 @@
-//! Calls to other nodes, each with a deadline.
+//! The client side of the membership gRPC service. Every request has a timeout.
 
 use std::error::Error;
 use std::future::Future;
@@ -20,16 +20,16 @@ use super::{
     Candidate, Change, ChangeOutcome, ClusterState, MembershipError, MembershipWatch, Refusal, disk,
 };
 
-/// Opens clients of other nodes' membership service.
+/// Sends requests to the membership service of other nodes.
 #[derive(Clone)]
 pub(super) struct Peers {
     pub(super) channels: Arc<dyn PeerChannels>,
     pub(super) cluster_id: String,
-    /// Of this node's cluster key.
+    /// The fingerprint of this node's cluster key.
     pub(super) key: Option<KeyFingerprint>,
     pub(super) message_bytes_max: usize,
     pub(super) call_timeout: Duration,
-    /// What this node knows of the cluster, once it does.
+    /// This node's view of the membership, or `None` until the node has joined.
     pub(super) view: Option<MembershipWatch>,
 }
 
@@ -40,12 +40,13 @@ impl Peers {
             .max_encoding_message_size(self.message_bytes_max)
     }
 
-    /// The last change of the membership that this node knows.
+    /// Returns the epoch of this node's membership view, or 0 if it has no view yet.
     fn epoch(&self) -> u64 {
         self.view.as_ref().map_or(0, |view| view.borrow().epoch)
     }
 
-    /// Asks the node at an address to let this one in, which `founds` the cluster if there is none.
+    /// Sends a join request to `address`, and returns the assigned replica ID and the peer's cluster state.
+    /// `founds` says whether this node will bootstrap the cluster if none exists.
     pub(super) async fn join(
         &self,
         address: &str,
@@ -75,8 +76,8 @@ impl Peers {
         Ok((ReplicaId(replica), disk::decode(&answer.state)?))
     }
 
-    /// Tells the node at an address what this one knows of where nodes are, and hears the same.
-    /// None: it runs a release that does not tell.
+    /// Sends `announcements` to the node at `address`, and returns that node's response. Returns `None` if
+    /// the node runs an earlier release without address exchange.
     pub(super) async fn meet(
         &self,
         address: &str,
@@ -96,7 +97,8 @@ impl Peers {
             Ok(answer) => Ok(Some(answer)),
             Err(status) if status.code() == Code::Unimplemented => Ok(None),
             Err(status) => {
-                // A connection whose packets nobody answers may look open for long after the node is back.
+                // Drop the cached channel. A dead connection can appear to be open long after the peer has
+                // restarted.
                 if status.code() == Code::DeadlineExceeded {
                     self.channels.forget(address, &expect);
                 }
@@ -105,7 +107,7 @@ impl Peers {
         }
     }
 
-    /// Hands a change to the leader at an address.
+    /// Forwards a change to the leader at `address`.
     pub(super) async fn propose(
         &self,
         address: &str,
@@ -122,7 +124,8 @@ impl Peers {
     }
 }
 
-/// The fingerprints of the cluster keys of the nodes at these addresses, as far as they answer in time.
+/// Fetches the cluster key fingerprint of each node in `addresses`. Nodes that do not report one in time are
+/// omitted.
 pub async fn keys_at(
     addresses: impl Iterator<Item = &String>,
     cluster_id: &str,
@@ -132,6 +135,7 @@ pub async fn keys_at(
     let cluster_id = cluster_id.to_owned();
     let peers =
         Peers { channels, cluster_id, key: None, message_bytes_max: 4 << 20, call_timeout, view: None };
+    // Replica ID 0 identifies a caller that is not a member. The peer then returns only its key fingerprint.
     let nobody = ReplicaId(0);
     let keys = addresses.map(|address| async {
         let answer = peers.meet(address, PeerExpectation::AnyNode, nobody, Vec::new()).await.ok()??;
@@ -140,7 +144,7 @@ pub async fn keys_at(
     join_all(keys).await.into_iter().flatten().collect()
 }
 
-/// Waits for an answer until the deadline.
+/// Awaits a gRPC response for at most `timeout`, and returns its message.
 pub(super) async fn within<T>(
     timeout: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
@@ -151,18 +155,19 @@ pub(super) async fn within<T>(
     }
 }
 
-/// Whether asking again, or asking another node, may help.
+/// Returns whether a retry, on the same node or another, may succeed.
 pub(super) fn is_passing(error: &MembershipError) -> bool {
     use MembershipError::{NoLeader, Refused, Unreachable};
     matches!(error, NoLeader { .. } | Unreachable { .. } | Refused(Refusal::NotFounded))
 }
 
+/// Converts the gRPC status of a failed request to `peer` into a membership error.
 fn failure(peer: &str, status: &Status) -> MembershipError {
     if let Ok(refusal) = disk::decode::<Refusal>(status.details()) {
         return MembershipError::Refused(refusal);
     }
     let detail = status.message().to_owned();
-    // Only what failed on this side has a source.
+    // Only local transport errors have a source. A status that the peer sent has none.
     let is_silent = status.code() == Code::DeadlineExceeded || status.source().is_some();
     if is_silent || status.details() == STARTING {
         return MembershipError::Unreachable { peer: peer.to_owned(), detail };

@@ -1,4 +1,6 @@
-//! PURE. What a change of nodes would do.
+//! Previews the effect of membership changes without applying them.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,25 +9,27 @@ use sojourn_model::session::{Partition, ReplicaId};
 
 use super::{Change, ChangeOutcome, ClusterState, Membership, NodeState, Refusal, desired_voters};
 
-/// See the module.
+/// The predicted effect of a list of membership changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChangePlan {
-    /// Partitions whose replicas change.
+    /// The partitions whose replicas would change.
     pub moves: Vec<Move>,
-    /// Partitions that would have no replica left that is there.
+    /// The partitions that would have no reachable replica left.
     pub lost: Vec<Partition>,
-    /// Who votes afterwards.
+    /// The nodes that would be Raft voters after the changes.
     pub voters: BTreeSet<ReplicaId>,
-    /// The fewest replicas of any partition in each region, now and afterwards.
+    /// For each region, the lowest replica count of any partition, before and after the changes.
     pub replicas: BTreeMap<String, (usize, usize)>,
 }
 
 impl Membership {
-    /// What changes would do, made in order. `is_there` says which nodes can be reached; only of nodes
-    /// that are removed partitions are lost, since all others go on serving until they are replaced.
+    /// Predicts the effect of applying `changes` in order.
+    ///
+    /// `is_reachable` reports whether a node is up. Only a removal can lose partitions, because a node that
+    /// is not removed keeps serving its partitions until they have moved.
     ///
     /// # Errors
-    /// The cluster's rules do not allow one of them.
+    /// Fails if the cluster would reject one of the changes.
     pub fn plan(
         &self,
         changes: &[Change],
@@ -67,7 +71,8 @@ impl Membership {
         })
     }
 
-    /// Whether a node takes calls: while it is active, and while a node that is drained still serves something.
+    /// Returns whether a node should serve client requests. An active node does, and so does a draining node
+    /// that still has partitions.
     #[must_use]
     pub fn takes_calls(&self, replica: ReplicaId) -> bool {
         let serves =
@@ -87,7 +92,8 @@ mod tests {
     use super::*;
     use crate::Candidate;
 
-    /// Two nodes in `eu`, one in `us`, each partition on one node of a region.
+    /// Builds a membership with two nodes in `eu`, one node in `us`, and one replica of each partition per
+    /// region.
     fn membership() -> Membership {
         let node = |name: &str, store: u32| Candidate {
             name: name.to_owned(),

@@ -1,4 +1,5 @@
-//! Publishes the membership whenever state, leader, term, voters, addresses or keys change.
+//! Publishes a new membership view whenever the cluster state, leader, term, voters, addresses or key
+//! fingerprints change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,12 +12,13 @@ use super::addresses::AddressBook;
 use super::raft_types::{RaftMetrics, raft_id, replica_of};
 use super::{ClusterState, Membership, MembershipError, NodeState};
 
-/// What stops a node for good; empty while it may run.
+/// Publishes the error that requires this node to stop. The value is `None` while the node may keep running.
 pub(super) type Verdict = watch::Sender<Option<MembershipError>>;
 
+/// The task that combines the committed state, Raft's metrics and the address book into the membership view.
 pub(super) struct Publisher {
     pub(super) replica: ReplicaId,
-    /// Where this node's cluster key is, for messages.
+    /// The path of this node's cluster key file, for log and error messages.
     pub(super) key_file: String,
     pub(super) states: watch::Receiver<Arc<ClusterState>>,
     pub(super) metrics: watch::Receiver<RaftMetrics>,
@@ -26,7 +28,7 @@ pub(super) struct Publisher {
 }
 
 impl Publisher {
-    /// Runs until Raft or the state machine is gone.
+    /// Updates the view after every change to its inputs, until Raft or the state machine shuts down.
     pub(super) async fn run(mut self) {
         loop {
             self.publish();
@@ -62,7 +64,8 @@ impl Publisher {
         });
     }
 
-    /// Says whose cluster key is another one, and ends this node if it may not take part with its own.
+    /// Logs a warning for each peer that newly announced a different cluster key. Stops this node if it is
+    /// joining with the wrong key.
     fn judge_keys(&self, before: &Membership, view: &Membership) {
         let news = view.other_keys(self.replica);
         for (node, theirs) in news.filter(|(node, theirs)| before.keys.get(&node.replica) != Some(theirs)) {
@@ -78,7 +81,7 @@ impl Publisher {
     }
 }
 
-/// What a state shows before Raft says anything.
+/// Builds the first membership view from a cluster state and the address book, before Raft has started.
 pub(super) fn initial(state: &ClusterState, book: &AddressBook) -> Membership {
     let mut membership = Membership::from(state);
     book.place(&mut membership.nodes);
@@ -87,7 +90,8 @@ pub(super) fn initial(state: &ClusterState, book: &AddressBook) -> Membership {
 }
 
 impl From<&ClusterState> for Membership {
-    /// All that the state itself tells.
+    /// Builds a view from the cluster state only. The voters, leader, term and key fingerprints are left
+    /// empty.
     fn from(state: &ClusterState) -> Self {
         Self {
             cluster_id: state.cluster_id.clone(),
@@ -102,7 +106,7 @@ impl From<&ClusterState> for Membership {
     }
 }
 
-/// The next membership, or none if nothing changed that anybody can see.
+/// Builds the updated membership view, or returns `None` if it would equal `view`.
 fn next(
     view: &Membership,
     state: &ClusterState,
@@ -112,7 +116,8 @@ fn next(
     let voters: Vec<ReplicaId> = metrics.membership_config.membership().voter_ids().map(replica_of).collect();
     let leader = metrics.current_leader.map(replica_of);
     let newer = state.epoch > view.epoch;
-    // What a seed told at joining may be newer than what Raft has brought here so far.
+    // The view may be ahead of the applied state, because it starts from the state in the seed's join
+    // response.
     let mut nodes = if newer { state.nodes.clone() } else { view.nodes.clone() };
     book.place(&mut nodes);
     let keys = book.keys(&nodes);
@@ -127,6 +132,8 @@ fn next(
     Some(Membership { cluster_id, epoch, nodes, layout, voters, leader, term, keys })
 }
 
+/// Returns the layout for `state`. Reuses the layout of `view` if it is still current, to avoid recomputing
+/// it.
 fn layout_of(view: &Membership, state: &ClusterState) -> Arc<Layout> {
     let is_served = state.serving.is_none() && view.layout.version == state.layout_version;
     if is_served && view.layout.next.is_none() && view.layout.partition_count == state.partition_count {
@@ -135,7 +142,7 @@ fn layout_of(view: &Membership, state: &ClusterState) -> Arc<Layout> {
     Arc::new(state.layout())
 }
 
-/// Raft's members by id: whether each votes.
+/// Returns all Raft members, mapped to `true` for voters and `false` for learners.
 pub(super) fn members(metrics: &RaftMetrics) -> BTreeMap<ReplicaId, bool> {
     let membership = metrics.membership_config.membership();
     let voters: Vec<u64> = membership.voter_ids().collect();
@@ -143,7 +150,7 @@ pub(super) fn members(metrics: &RaftMetrics) -> BTreeMap<ReplicaId, bool> {
     membership.nodes().map(member).collect()
 }
 
-/// Whether a member has acknowledged the whole log.
+/// Returns whether a member has acknowledged the leader's entire log.
 pub(super) fn is_caught_up(metrics: &RaftMetrics, replica: ReplicaId) -> bool {
     if metrics.id == raft_id(replica) {
         return true;

@@ -1,4 +1,4 @@
-//! Raft's types, as this cluster uses them.
+//! The openraft type configuration, and aliases for the openraft types that this module uses.
 
 use std::io::Cursor;
 
@@ -9,7 +9,7 @@ use sojourn_model::session::ReplicaId;
 use super::{Change, ChangeOutcome, Node};
 
 openraft::declare_raft_types!(
-    /// What Raft replicates.
+    /// The openraft type configuration. Log entries contain membership changes, and node IDs are replica IDs.
     pub(super) TypeConfig:
         D = Change,
         R = ChangeOutcome,
@@ -29,7 +29,8 @@ pub(super) type Snapshot = openraft::Snapshot<TypeConfig>;
 pub(super) type StorageError = openraft::StorageError<u64>;
 pub(super) type StorageIoError = openraft::StorageIOError<u64>;
 
-/// Where a member was when it was added; the cluster's state knows better if it moved since.
+/// The address and identity of a Raft member. Raft stores the address at which the member was added, so
+/// prefer the membership view for the current address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct RaftPeer {
     pub(super) address: String,
@@ -51,7 +52,8 @@ pub(super) fn raft_id(replica: ReplicaId) -> u64 {
     u64::from(replica.0)
 }
 
-/// Raft's ids are all replica ids; 0, which is never allotted, stands for what cannot be.
+/// Converts a Raft node ID to a replica ID. An out-of-range ID, which should never occur, becomes the
+/// unassigned ID 0.
 pub(super) fn replica_of(raft_id: u64) -> ReplicaId {
     ReplicaId(u16::try_from(raft_id).unwrap_or(0))
 }

@@ -1,14 +1,14 @@
-//! A new majority where most voters are lost for good.
+//! Recovers the membership after a majority of the Raft voters is permanently lost.
 //!
-//! Raft goes on only while a majority of the voters answers. If they are lost with their disks, one of the
-//! nodes that are left can go on alone: on its disk, while it does not run, it is made the only voter, and the lost
-//! nodes are removed. The others take its log over once it calls them, since all of it is newer than
-//! what they have. Sessions go on all the while, before, during and after.
+//! Raft makes progress only while a majority of the voters responds. Recovery rewrites the Raft state on the
+//! disk of one stopped, surviving node. The new state makes that node the only voter, and removes the lost
+//! nodes. The other survivors adopt the new log when the node contacts them, because it is newer than theirs.
+//! Sessions keep working throughout.
 //!
-//! [`Survivor::recover`] is guarded: it refuses while a majority is there, where another node
-//! knows more, and for nodes that are not named as lost or that answer after all. Should a majority that was
-//! only out of reach come back, its nodes are told that they were removed, and stop
-//! ([`super::state::Lineage`]).
+//! [`Survivor::recover`] fails if a majority is still available, if another node has a newer log, if an
+//! unresponsive node was not declared lost, or if a node that was declared lost is alive. If the old majority
+//! was only unreachable and returns, its nodes learn that they were removed, and stop (see
+//! [`super::state::RecoveryGeneration`]).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,79 +24,80 @@ use super::raft_types::{LogId, RaftPeer, SnapshotMeta, StoredMembership, raft_id
 use super::state_machine::{Applied, StoredSnapshot};
 use super::{ClusterState, MembershipError, Node, NodeState, Refusal};
 
-/// What another node says of itself; none of those that do not answer.
+/// The status that a responding peer reports to the node that is running a majority recovery.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Heard {
-    /// Term and index of the last entry in its log.
+    /// The term and index of the last entry in the peer's Raft log.
     pub log_end: (u64, u64),
-    /// The nodes that it is linked to.
+    /// The nodes to which the peer has a replication link.
     pub linked: BTreeSet<ReplicaId>,
 }
 
-/// Why a majority is not replaced.
+/// The reason that recovery from a lost majority is not allowed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unfit {
-    /// The disk holds no member of a cluster.
+    /// The data directory has never belonged to a cluster member.
     #[error(
         "this data directory has never belonged to a cluster member; run the recovery on a node that was a \
          member"
     )]
     NoMember,
-    /// The node was removed.
+    /// This node was removed from the cluster.
     #[error("replica {0} was removed from the cluster; run the recovery on a node that is still a member")]
     Removed(ReplicaId),
-    /// Raft can go on.
+    /// A majority of the voters is still available, so no recovery is needed.
     #[error(
         "no recovery is needed: {there} of {voters} voters are available, including this node; start it, and \
          they will elect a leader"
     )]
     MajorityIsThere {
-        /// Voters that are there.
+        /// The number of available voters.
         there: usize,
-        /// All voters.
+        /// The total number of voters.
         voters: usize,
     },
-    /// Another node has a newer log.
+    /// The named node has a newer Raft log than this node.
     #[error("{0} has a newer membership log than this node; run the recovery on that node")]
     NewerElsewhere(String),
-    /// Nodes are silent and were not said to be lost.
+    /// The named nodes did not respond, and were not declared lost.
     #[error(
         "{} did not respond. Start every node that still has its data directory. If all of these nodes are \
          permanently lost, confirm that with --lost {}", .0.join(", "), .0.join(",")
     )]
     Silent(Vec<String>),
-    /// A node is said to be lost and answers, or another one is linked to it.
+    /// The named node was declared lost, but it responds or a responding node is connected to it.
     #[error("{0} is not lost: it responds, or a responding node is connected to it")]
     NotLost(String),
-    /// No node of the cluster has this name.
+    /// A name that was declared lost does not belong to any node of the cluster.
     #[error("this cluster has no node named {0}")]
     Unknown(String),
 }
 
-/// What was given up.
+/// The nodes and partitions that a majority recovery abandons.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GivenUp {
-    /// The nodes that are removed now.
+    /// The names of the nodes that the recovery removes.
     pub nodes: Vec<String>,
-    /// Partitions that only they held.
+    /// The partitions that only the removed nodes stored.
     pub partitions: Vec<Partition>,
 }
 
-/// A node that is left, by its disk.
+/// The Raft state of a surviving node, read from its disk for a majority recovery.
 pub struct Survivor {
     replica: ReplicaId,
     state: ClusterState,
+    /// The voters. There are two sets while Raft is in a joint configuration.
     voters: Vec<BTreeSet<ReplicaId>>,
     log_end: LogId,
     vote_term: u64,
 }
 
 impl Survivor {
-    /// Reads the disk of a node that does not run. What is in its log counts as agreed on: the lost
-    /// majority may have done so.
+    /// Reads the Raft state from the disk of a stopped node. All log entries are treated as committed,
+    /// because the lost majority may have committed them.
     ///
     /// # Errors
-    /// The disk fails, or is of no member.
+    /// Fails if the disk cannot be read, or does not belong to a current member.
     pub async fn read(disk: &Disk) -> Result<Self, MembershipError> {
         let replica = disk.run(ReplicaId::get).await?;
         let mut applied: Applied = disk.read(RaftKey::StateMachine).await?.unwrap_or_default();
@@ -121,8 +122,10 @@ impl Survivor {
         Ok(Self { replica, state: applied.state, voters, log_end, vote_term })
     }
 
-    /// The other nodes, which are to be asked whether they are there. A removal that this node's log holds
-    /// may never have been agreed on, so voters count until they are voters no more.
+    /// Returns the other nodes that must be contacted before a recovery.
+    ///
+    /// A removed node is included as long as it is still a voter, because its removal in this node's log may
+    /// never have been committed.
     #[must_use]
     pub fn others(&self) -> Vec<Node> {
         let votes = |node: &Node| self.voters.iter().any(|voters| voters.contains(&node.replica));
@@ -131,14 +134,15 @@ impl Survivor {
         others.filter(counts).cloned().collect()
     }
 
-    /// Whether this node may go on without the nodes named as lost. `heard` are those that answered.
+    /// Checks that this node may recover without the nodes named in `lost`, and returns what the recovery
+    /// would lose. `responses` contains the status of each peer that responded.
     ///
     /// # Errors
-    /// Why not.
+    /// Returns the reason that the recovery is unsafe or unnecessary.
     pub fn check(&self, heard: &BTreeMap<ReplicaId, Heard>, lost: &[String]) -> Result<GivenUp, Unfit> {
         let others = self.others();
         let is_there = |replica: &ReplicaId| *replica == self.replica || heard.contains_key(replica);
-        // While voters change there are two sets, and each must agree.
+        // A joint configuration has two voter sets, and Raft needs a majority in both.
         let there = |voters: &BTreeSet<ReplicaId>| voters.iter().filter(|voter| is_there(voter)).count();
         if let Some(voters) = self.voters.first()
             && self.voters.iter().all(|voters| 2 * there(voters) > voters.len())
@@ -162,7 +166,7 @@ impl Survivor {
         {
             return Err(Unfit::NotLost(alive.name.clone()));
         }
-        // An operator has given up those that are removed.
+        // Removed nodes need not be declared lost, because an operator has already removed them.
         let living = others.iter().filter(|node| node.state != NodeState::Removed);
         let silent = living.filter(|node| !is_there(&node.replica));
         let unnamed: Vec<String> =
@@ -173,13 +177,13 @@ impl Survivor {
         Ok(self.given_up(lost))
     }
 
-    /// Term and index of the last entry in this node's log.
+    /// Returns the term and index of the last entry in this node's Raft log.
     #[must_use]
     pub fn log_end(&self) -> (u64, u64) {
         (self.log_end.leader_id.term, self.log_end.index)
     }
 
-    /// What is gone with the nodes of these names.
+    /// Returns the nodes and partitions that would be lost by removing the nodes with these names.
     #[must_use]
     pub fn given_up(&self, names: &[String]) -> GivenUp {
         let lost = self.lost(names);
@@ -198,10 +202,11 @@ impl Survivor {
         self.others().iter().filter(|node| names.contains(&node.name)).map(|node| node.replica).collect()
     }
 
-    /// Makes this node the only voter, from its next start on, and removes the lost ones.
+    /// Rewrites the Raft state so that this node is the only voter and the lost nodes are removed. The new
+    /// state takes effect at the node's next start.
     ///
     /// # Errors
-    /// [`Self::check`] refuses, or the disk fails; then nothing has changed.
+    /// Fails if [`Self::check`] rejects the recovery or the disk fails. The stored state is then unchanged.
     pub async fn recover(
         self,
         disk: &Disk,
@@ -212,8 +217,9 @@ impl Survivor {
         let state = self.state.clone().recovered(self.replica, &self.lost(lost))?;
         let own = state.nodes.get(&self.replica).ok_or(Refusal::UnknownReplica { replica: self.replica })?;
         let id = raft_id(self.replica);
-        // Beyond all that lost voters may reach by themselves, so that what they send is older for ever. What
-        // others have that is not in here is replaced, as by any snapshot of a newer leader.
+        // The new epoch is far beyond any term or index that the lost voters can reach, so their messages
+        // always look stale. Other survivors replace their state with this one, as with any snapshot from a
+        // newer leader.
         let term = state.epoch.max(self.vote_term + 1);
         let last = LogId::new(CommittedLeaderId::new(term, id), state.epoch);
         let voters =
@@ -237,7 +243,7 @@ impl Survivor {
             disk::put(&mut batch, RaftKey::LastPurged, &last)?;
             disk::put(&mut batch, RaftKey::StateMachine, &applied)?;
             disk::put(&mut batch, RaftKey::Snapshot, &snapshot)?;
-            // All of it or nothing, however this ends.
+            // One atomic batch, so that a crash leaves either the old state or the new state.
             store.apply(batch)?;
             store.sync()
         };

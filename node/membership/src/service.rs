@@ -1,4 +1,4 @@
-//! `sojourn.membership.v1.MembershipService`: what other nodes may ask.
+//! Implements `sojourn.membership.v1.MembershipService`, the gRPC service that nodes call on each other.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use super::{
 
 const STORE_ID_BYTES: usize = 16;
 
-/// Serves the membership of one node.
+/// The gRPC handler for join, propose, address exchange and Raft requests from other nodes.
 pub struct MembershipRpc {
     pub(super) core: Arc<Core>,
 }
@@ -60,7 +60,8 @@ impl MembershipService for MembershipRpc {
         self.check_key(&candidate, KeyFingerprint::from_bytes(&request.key_fingerprint))?;
         zones::check_joiner(&self.core.view.borrow().nodes, request.supports_zones)
             .map_err(|it| refused(&it))?;
-        // In time for the joiner to hear that there is a cluster but no leader.
+        // Use half of the request timeout, so that the joining node still receives the response if the
+        // cluster has no leader.
         let timeout = Duration::from_millis(self.core.config.call_timeout_ms / 2);
         let joined = self.core.propose_within(timeout, &Change::Join(candidate)).await;
         match joined.map_err(status)? {
@@ -88,12 +89,14 @@ impl MembershipService for MembershipRpc {
         let core = &self.core;
         let key_fingerprint =
             core.local.key_fingerprint.map(KeyFingerprint::to_bytes).unwrap_or_default().into();
+        // Replica ID 0 identifies a caller that is not a member and only wants the key fingerprint.
         if replica_id == 0 {
             return Ok(Response::new(MeetResponse { key_fingerprint, ..MeetResponse::default() }));
         }
         let caller = Caller { replica: replica_of(replica_id)?, name, region };
         self.check_founded_once(&caller)?;
-        // Of others only members may tell, whatever a certificate says.
+        // A valid certificate is not enough to announce other nodes' addresses. A caller that is not a known
+        // member may announce only its own address.
         let is_member = is_member(&core.view.borrow(), &caller, epoch)?;
         let of_itself = |told: &Announcement| told.replica_id == replica_id;
         let told = told.into_iter().filter(|told| is_member || of_itself(told)).collect();
@@ -133,6 +136,8 @@ impl MembershipService for MembershipRpc {
 }
 
 impl MembershipRpc {
+    /// Authenticates the sender of a Raft request, passes the decoded payload to `handle`, and encodes the
+    /// result.
     async fn raft<Rpc, Answer>(
         &self,
         request: &Request<RaftRequest>,
@@ -169,9 +174,11 @@ impl MembershipRpc {
         Err(Status::failed_precondition(format!("this node belongs to cluster {ours:?}, not {theirs:?}")))
     }
 
-    /// Raft counts a member's answers as promises that it remembers. After a lost disk this
-    /// node has the name and the address of another member, but none of its memory: were it
-    /// to answer in its place, one node's log would count as two, and a vote could be given twice.
+    /// Rejects a Raft request that is addressed to a different replica ID.
+    ///
+    /// A node that rejoins after losing its disk has its former name and address, but not its former log or
+    /// vote. If it also responded under its former ID, its log would count twice toward a majority, and it
+    /// could vote twice in one term.
     fn check_called(&self, called: u32) -> Result<(), Status> {
         let ours = u32::from(self.core.replica.0);
         if called == ours {
@@ -180,13 +187,16 @@ impl MembershipRpc {
         Err(Status::failed_precondition(format!("this node is replica {ours}, not replica {called}")))
     }
 
-    /// A new node must have the cluster's key. A member keeps its place whatever key it has now:
-    /// who is asked here may be the one that is wrong.
+    /// Rejects a new node whose cluster key differs from the cluster's key. An existing member is never
+    /// rejected here, because the node that handles the request may be the one with the wrong key.
     fn check_key(&self, candidate: &Candidate, theirs: Option<KeyFingerprint>) -> Result<(), Status> {
         let view = self.core.view.borrow();
         let known = view.nodes.values().find(|node| node.store_id == candidate.store_id);
         let cluster = view.cluster_key().or(self.core.local.key_fingerprint);
         match (known, theirs, cluster) {
+            // A member that sends no fingerprint runs an earlier release, which does not announce its
+            // address. Take the address from its join request, so that an old announcement does not override
+            // it.
             (Some(known), None, _) => {
                 let book = &self.core.meeting.book;
                 book.send_if_modified(|book| book.hear_unnumbered(known.replica, &candidate.address));
@@ -201,11 +211,13 @@ impl MembershipRpc {
         }
     }
 
-    /// The only node of a cluster has let in nobody who could call it as a member. Who does so all
-    /// the same belongs to an older cluster, in which this node had another disk.
+    /// Stops this node if `caller` proves that this node bootstrapped a duplicate cluster.
+    ///
+    /// A cluster that has only ever had one node cannot have another member. A caller with another replica ID
+    /// must therefore belong to an older cluster, which this node forgot when it lost its disk.
     fn check_founded_once(&self, caller: &Caller) -> Result<(), Status> {
         let core = &self.core;
-        // Not the view, which may be a moment late with a node that has just been let in.
+        // Read the committed state, because the view may not yet include a node that has just joined.
         let state = core.states.borrow();
         let is_alone = state.nodes.len() == 1 && state.nodes.contains_key(&core.replica);
         if !is_alone || state.nodes.contains_key(&caller.replica) {
@@ -218,20 +230,22 @@ impl MembershipRpc {
         Err(status)
     }
 
-    /// Answers with a state that holds the new node, if this node hears of it in time.
+    /// Builds the response to a successful join. Waits briefly so that the returned state includes the new
+    /// node.
     async fn welcome(&self, replica: ReplicaId) -> Result<Response<JoinResponse>, Status> {
         let mut view = self.core.view.clone();
         let timeout = Duration::from_millis(self.core.config.heartbeat_ms * 2);
         let heard = tokio::time::timeout(timeout, view.wait_for(|now| now.nodes.contains_key(&replica)));
-        // Late or not, the joiner learns the rest from the leader.
+        // A timeout is harmless, because the leader replicates the full state to the new node anyway.
         drop(heard.await);
-        // The newcomer serves nothing before a later state makes it active.
+        // The state omits any rebalancing in progress. That is safe, because the new node serves nothing
+        // until a later state activates it.
         let state = ClusterState::of(&self.core.view.borrow());
         Ok(Response::new(JoinResponse { replica_id: u32::from(replica.0), state: payload(&state)? }))
     }
 }
 
-/// The node that calls, by its certificate.
+/// Returns the name and region in the calling node's certificate. Fails if the caller is not a node.
 pub(super) fn caller<T>(request: &Request<T>) -> Result<(String, String), Status> {
     match request.extensions().get::<PeerIdentity>() {
         Some(PeerIdentity::Node { name, region }) => Ok((name.clone(), region.clone())),
@@ -244,7 +258,7 @@ pub(super) fn caller<T>(request: &Request<T>) -> Result<(String, String), Status
 
 fn check_member(view: &Membership, name: &str, region: &str) -> Result<(), Status> {
     let mut of_caller = view.nodes.values().filter(|node| node.name == name && node.region == region);
-    // The newest of that name counts: a removed node's name may be in use again.
+    // Check only the newest node with this name, because a removed node's name can be reused.
     match of_caller.next_back() {
         Some(node) if node.state == NodeState::Removed => {
             Err(refused(&Refusal::Removed { replica: node.replica }))
@@ -254,7 +268,8 @@ fn check_member(view: &Membership, name: &str, region: &str) -> Result<(), Statu
     }
 }
 
-/// A removal is for ever, so that whoever knows of one may tell; no leader is needed.
+/// Rejects a join from the data directory of a removed node. Removal is permanent, so any member can report
+/// it without asking the leader.
 fn check_not_removed(view: &Membership, store_id: &str, epoch: u64) -> Result<(), Status> {
     let is_removed = |node: &&Node| node.state == NodeState::Removed && node.store_id == store_id;
     match view.nodes.values().find(is_removed) {
@@ -265,8 +280,10 @@ fn check_not_removed(view: &Membership, store_id: &str, epoch: u64) -> Result<()
     }
 }
 
-/// Tells a removed node that it is, unless the cluster has gone on elsewhere without this node: then
-/// it is this one that is about to hear of its own removal.
+/// Builds the error that informs a caller of its removal.
+///
+/// If the caller's `epoch` is from a later majority recovery, the result is `UNAVAILABLE` instead. In that
+/// case the caller's membership wins, and this node will learn of its own removal.
 fn removed(view: &Membership, replica: ReplicaId, epoch: u64) -> Status {
     if Lineage::of_epoch(epoch) > Lineage::of_epoch(view.epoch) {
         return Status::unavailable(
@@ -281,11 +298,11 @@ fn replica_of(id: u32) -> Result<ReplicaId, Status> {
     replica.ok_or_else(|| Status::invalid_argument(format!("replica_id must be 1 to {REPLICA_ID_MAX}")))
 }
 
-/// Whether a caller is a member as far as this node knows: false if it has not heard of the id, which
-/// may be newer than its state.
+/// Returns whether `caller` is a known member. Returns `false` for an unknown replica ID, which may be newer
+/// than this node's view.
 ///
 /// # Errors
-/// The id was removed, or belongs to another node than the certificate.
+/// Fails if the replica was removed, or if its name or region differs from the caller's certificate.
 fn is_member(view: &Membership, caller: &Caller, epoch: u64) -> Result<bool, Status> {
     let Some(node) = view.nodes.get(&caller.replica) else { return Ok(false) };
     if node.state == NodeState::Removed {
@@ -307,7 +324,8 @@ fn payload(value: &impl Serialize) -> Result<Bytes, Status> {
     disk::encode(value).map(Bytes::from).map_err(|error| Status::internal(error.to_string()))
 }
 
-/// The refusal travels in the details, so that the caller can tell which it is.
+/// Converts a rejection to a gRPC status. The status details contain the encoded rejection, so that the
+/// caller can decode it.
 pub(super) fn refused(refusal: &Refusal) -> Status {
     let code = match refusal {
         Refusal::NotFounded => Code::Unavailable,

@@ -1,9 +1,10 @@
-//! Nodes that nobody tells of their removal ask.
+//! Periodically checks whether this node was removed without being notified.
 //!
-//! One that no leader speaks to may have been removed while it could not be heard: the leader does
-//! not tell a removed node for ever, and other nodes do not dial it. And a leader that has
-//! replaced a lost majority asks those that it gave up: should they have done the same to it, one of
-//! both sides must give way ([`super::state::Lineage`]).
+//! A node that has no contact with a leader may have been removed while it was unreachable. The leader tries
+//! to notify a removed node only for a limited time, and other nodes do not dial it, so the node must ask.
+//!
+//! After a majority recovery, the leader also contacts the removed nodes. If those nodes ran a recovery of
+//! their own, one of the two sides must stop (see [`super::state::RecoveryGeneration`]).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,11 +14,11 @@ use super::core::Core;
 use super::start::tell;
 use super::{Candidate, Lineage, MembershipError, NodeState, Refusal, join};
 
-/// So many of the longest election time-outs without a word from a leader are a silence.
+/// The interval between removal checks, as a multiple of the maximum election timeout.
 const ELECTIONS: u32 = 4;
 
 impl Core {
-    /// Takes note that a leader has spoken to this node.
+    /// Records the current time as the last contact with a Raft leader.
     pub(super) fn hear_leader(&self) {
         *self.leader_heard.lock() = self.env.clock.monotonic();
     }
@@ -26,7 +27,8 @@ impl Core {
         self.env.clock.monotonic().saturating_sub(*self.leader_heard.lock()) < silence
     }
 
-    /// Where nodes were that are removed, unless another one is there now.
+    /// Returns the addresses of removed nodes, except those that a current member uses. Returns no addresses
+    /// unless the cluster has been through a majority recovery.
     fn given_up(&self) -> Vec<String> {
         let view = self.view.borrow();
         if Lineage::of_epoch(view.epoch) == Lineage::default() {
@@ -39,11 +41,13 @@ impl Core {
     }
 }
 
-/// Runs until the node shuts down.
+/// Runs the periodic removal check until this node is found to be removed or shuts down.
 pub(super) async fn run(core: Arc<Core>, candidate: Candidate) {
     let silence = Duration::from_millis(core.config.election_timeout_ms_max) * ELECTIONS;
     loop {
         tokio::time::sleep(silence).await;
+        // A join request doubles as the check: it is idempotent for a member, and is rejected for a removed
+        // node.
         let asked = if core.raft.metrics().borrow().state.is_leader() {
             join::ask_each(&core.given_up(), &candidate, &core.peers).await.map(drop)
         } else if core.is_led(silence) {

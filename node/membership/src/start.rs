@@ -1,4 +1,4 @@
-//! How a membership starts: found, join or come back.
+//! Starts the membership service by bootstrapping a cluster, joining one, or resuming from disk.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -31,10 +31,10 @@ use super::{
     MembershipError, Refusal, elections, join, reconcile, silence,
 };
 
-/// The id of a cluster's first node.
+/// The replica ID of the node that bootstraps the cluster.
 pub(super) const FOUNDER: ReplicaId = ReplicaId(1);
 
-/// How often a node repeats a zone that the cluster has not committed.
+/// How long a node waits for its availability zone to be committed before it announces the zone again.
 const ZONE_RETRY: Duration = Duration::from_secs(10);
 
 pub(super) async fn start(
@@ -62,7 +62,8 @@ pub(super) async fn start(
     };
     let came_back = identity.replica.is_some();
     let (machine, states) = StateMachine::open(disk.clone()).await?;
-    // Who stopped before it had learnt of the cluster asks once more: it is given the same id.
+    // A node that stopped after it got its ID, but before it received any cluster state, must join again. It
+    // gets the same ID.
     let is_ignorant = states.borrow().nodes.is_empty() && identity.replica != Some(FOUNDER);
     let (replica, told) = match identity.replica.filter(|_| !is_ignorant) {
         Some(replica) => (replica, ClusterState::default()),
@@ -75,12 +76,13 @@ pub(super) async fn start(
             entered
         }
     };
-    // Also when it came back: a disk of an earlier release does not name its key, with which
-    // the membership has just been opened.
+    // Save after a restart too, because a disk from an earlier release has no key fingerprint. The configured
+    // key is known to be correct, since the membership state was just read with it.
     identity.allot(&disk, replica).await?;
     contacts = Contacts { cluster_exists: true, callers: BTreeSet::new(), ..contacts };
     contacts.book.announce(replica, &local.advertise, local.key_fingerprint);
-    // Before anybody hears it, so that the next start announces itself with a greater number.
+    // Save before any peer receives the announcement, so that the next start always uses a higher version
+    // number.
     contacts.save(&disk).await?;
     let meeting = Meeting::new(disk.clone(), contacts);
     run(Setup {
@@ -100,6 +102,7 @@ pub(super) async fn start(
     .await
 }
 
+/// Everything that is needed to start Raft, once the node has a replica ID.
 struct Setup {
     local: LocalNode,
     config: MembershipConfig,
@@ -108,9 +111,10 @@ struct Setup {
     peers: Peers,
     meeting: Meeting,
     replica: ReplicaId,
-    /// Whether the disk held the id already.
+    /// Whether the disk already contained a replica ID at startup.
     came_back: bool,
-    /// What a seed told at joining.
+    /// The cluster state from the seed's join response. It is empty if the node did not join during this
+    /// start.
     told: ClusterState,
     candidate: Candidate,
     machine: StateMachine,
@@ -180,6 +184,7 @@ async fn run(setup: Setup) -> Result<Members, MembershipError> {
         leader_heard,
         abstains_until,
     });
+    // Count the start as contact with a leader, so that the removal check measures from now.
     core.hear_leader();
     let members = Members { core: core.clone(), verdict: verdict_watch, stop: CancellationToken::new() };
     members.spawn("membership publisher", publisher.run());
@@ -190,6 +195,8 @@ async fn run(setup: Setup) -> Result<Members, MembershipError> {
         found(&core).await?;
     }
     members.spawn("membership meeting", core.clone().meet_all());
+    // After a restart, the address or weight may have changed. A new node announces itself only if it has a
+    // zone, because the leader may have dropped the zone from its join request.
     if came_back || !candidate.zone.is_empty() {
         members.spawn("membership announcement", announce(core, candidate, disk));
     }
@@ -197,6 +204,7 @@ async fn run(setup: Setup) -> Result<Members, MembershipError> {
 }
 
 impl Members {
+    /// Spawns a background task that is canceled when the membership shuts down.
     pub(super) fn spawn(&self, name: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let stopped = self.stop.clone().cancelled_owned();
         self.core.env.spawn.spawn(
@@ -211,31 +219,37 @@ impl Members {
     }
 }
 
-/// Raft draws one election time-out for its whole run. It is drawn here, from
-/// the node's own randomness, and Raft is left no choice, so that a seed replays
-/// elections; `elections` adds what one drawing lacks. A follower waits for the leader's lease and then for
-/// the time-out, which Raft takes to be equal: each is half of what was drawn.
+/// Builds the openraft configuration.
+///
+/// openraft picks one random election timeout for the life of the process. This function picks the timeout
+/// from the node's own generator instead, so that the simulator can replay elections. The `election_backoff`
+/// module adds randomness to each election.
 fn raft_config(local: &LocalNode, config: &MembershipConfig, env: &Environment) -> openraft::Config {
     let range = config.election_timeout_ms_min..config.election_timeout_ms_max;
     let drawn_ms = env.rng.with(|rng| rng.random_range(range));
+    // A follower waits for the leader's lease and then for the election timeout. openraft makes both equally
+    // long, so each is half of the total.
     let election_timeout_ms = (drawn_ms / 2).max(config.heartbeat_ms + 1);
     openraft::Config {
         cluster_name: local.cluster_id.clone(),
         heartbeat_interval: config.heartbeat_ms,
         election_timeout_min: election_timeout_ms,
+        // A range with only one value leaves openraft nothing to randomize.
         election_timeout_max: election_timeout_ms + 1,
         install_snapshot_timeout: config.call_timeout_ms,
         max_payload_entries: config.snapshot_entries,
         replication_lag_threshold: config.snapshot_entries * 2,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.snapshot_entries),
-        // JSON spends up to four bytes on one of a snapshot.
+        // JSON needs up to four bytes for each snapshot byte, so a chunk must be much smaller than the
+        // message limit.
         snapshot_max_chunk_size: u64::try_from(config.message_bytes_max / 8).unwrap_or(u64::MAX),
         max_in_snapshot_log_to_keep: config.snapshot_entries / 4,
         ..openraft::Config::default()
     }
 }
 
-/// Makes the first node a cluster of one, if it is not yet; the reconciler founds the rest.
+/// Initializes Raft with this node as the only voter, and waits until the reconciler has committed the
+/// initial cluster state.
 async fn found(core: &Core) -> Result<(), MembershipError> {
     let stopped = |detail: String| MembershipError::Stopped { detail };
     let peer = RaftPeer {
@@ -245,6 +259,7 @@ async fn found(core: &Core) -> Result<(), MembershipError> {
     };
     let members = std::collections::BTreeMap::from([(raft_id(core.replica), peer)]);
     match core.raft.initialize(members).await {
+        // `NotAllowed` means that an earlier start already initialized Raft.
         Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
         Err(error) => return Err(stopped(error.to_string())),
     }
@@ -261,8 +276,8 @@ async fn found(core: &Core) -> Result<(), MembershipError> {
     }
 }
 
-/// Tells the cluster, after a restart, where this node is now, until somebody
-/// hears it; and learns whether it was removed meanwhile.
+/// Announces this node's address, weight and zone to the cluster, and retries until they are committed. Stops
+/// the node if the cluster rejects it, for example because it was removed.
 async fn announce(core: Arc<Core>, mut candidate: Candidate, disk: Disk) {
     let mut pause = Backoff::new(&core.config);
     loop {
@@ -272,6 +287,8 @@ async fn announce(core: Arc<Core>, mut candidate: Candidate, disk: Disk) {
                 if let Err(error) = DiskIdentity::weight_told(&disk, &core.local).await {
                     sojourn_base::warn!(%error, "cannot save the weight that was announced to the cluster");
                 }
+                // Further attempts only repeat the zone. They must not undo a weight that an operator sets in
+                // the meantime.
                 candidate.keeps_weight = true;
                 if is_zone_committed(&core).await {
                     return;
@@ -294,7 +311,8 @@ async fn announce(core: Arc<Core>, mut candidate: Candidate, disk: Disk) {
     }
 }
 
-/// False after [`ZONE_RETRY`] while a member runs an earlier release; see `zones`.
+/// Waits up to [`ZONE_RETRY_INTERVAL`] for this node's zone to be committed, and returns whether it was. The
+/// zone is not committed while any member runs a release without zone support.
 async fn is_zone_committed(core: &Core) -> bool {
     let mut view = core.view.clone();
     let committed =
@@ -306,13 +324,14 @@ async fn is_zone_committed(core: &Core) -> bool {
     is_committed
 }
 
+/// Announces this node by repeating its join, through the leader or else through any other known node.
 pub(super) async fn tell(core: &Core, candidate: &Candidate) -> Result<ReplicaId, MembershipError> {
-    // Not for the whole of `propose_timeout_ms`: to a removed node no leader ever shows itself.
+    // Use a shorter timeout than `propose_timeout_ms`, because a removed node never finds a leader.
     let timeout = Duration::from_millis(core.config.call_timeout_ms);
     match core.propose_within(timeout, &Change::Join(candidate.clone())).await {
         Ok(ChangeOutcome::Refused(refusal)) => Err(refusal.into()),
         Ok(_) => Ok(core.replica),
-        // Without a leader in sight the others may still reach one.
+        // This node cannot reach a leader, but other nodes may be able to.
         Err(error) if is_passing(&error) => {
             let mut asked: Vec<String> = core.local.other_seeds().cloned().collect();
             let nodes = core.view.borrow().nodes.clone();
@@ -320,6 +339,8 @@ pub(super) async fn tell(core: &Core, candidate: &Candidate) -> Result<ReplicaId
                 nodes.into_values().filter(|node| node.replica != core.replica).map(|node| node.address),
             );
             let (replica, told) = join::ask_each(&asked, candidate, &core.peers).await?;
+            // The leader may have joined while this node was down. Confirming the peer's members lets this
+            // node accept that leader's Raft requests.
             core.introduce(&told.nodes);
             Ok(replica)
         }

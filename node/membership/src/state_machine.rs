@@ -1,4 +1,4 @@
-//! Raft's state machine: [`ClusterState`], persisted whole after each batch of entries.
+//! The Raft state machine. It persists the whole [`ClusterState`] after each batch of log entries.
 
 use std::io::Cursor;
 use std::sync::Arc;
@@ -17,10 +17,12 @@ use super::raft_types::{
 };
 use super::{ChangeOutcome, ClusterState};
 
-/// Everything that applying the log has led to.
+/// The state that results from applying the Raft log.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Applied {
+    /// The ID of the last applied log entry.
     pub(super) last: Option<LogId>,
+    /// Raft's configuration of voters and learners.
     pub(super) membership: StoredMembership,
     pub(super) state: ClusterState,
 }
@@ -31,9 +33,10 @@ pub(super) struct StoredSnapshot {
     pub(super) state: ClusterState,
 }
 
-/// The last entry of the newest snapshot on the disk. Raft builds snapshots while it installs those of a
-/// leader, and an older one must not replace a newer one: the log before that is gone. Held while one is
-/// written.
+/// The last log ID of the newest snapshot on disk. The lock is held while a snapshot is written.
+///
+/// Raft can build a local snapshot while it installs one from the leader. The older snapshot must not
+/// overwrite the newer one, because the log entries between them are gone.
 type Newest = Arc<Mutex<Option<LogId>>>;
 
 pub(super) struct StateMachine {
@@ -43,7 +46,7 @@ pub(super) struct StateMachine {
     states: watch::Sender<Arc<ClusterState>>,
 }
 
-/// Builds a snapshot of the moment it was made at.
+/// Builds a Raft snapshot from the state that was applied when the builder was created.
 pub(super) struct SnapshotBuilder {
     disk: Disk,
     newest: Newest,
@@ -51,7 +54,8 @@ pub(super) struct SnapshotBuilder {
 }
 
 impl StateMachine {
-    /// Reads what was applied before, and publishes it.
+    /// Loads the applied state from disk. Returns the state machine and a receiver that watches the cluster
+    /// state.
     pub(super) async fn open(disk: Disk) -> Result<(Self, watch::Receiver<Arc<ClusterState>>), StoreError> {
         let applied: Applied = disk.read(RaftKey::StateMachine).await?.unwrap_or_default();
         let stored: Option<StoredSnapshot> = disk.read(RaftKey::Snapshot).await?;
@@ -67,12 +71,13 @@ impl StateMachine {
             Some(snapshot) => write_snapshot(&self.disk, &self.newest, batch, snapshot).await?,
             None => self.disk.write(batch).await?,
         }
+        // Publish only after the sync, so that no task acts on a state that a crash could undo.
         self.states.send_replace(Arc::new(self.applied.state.clone()));
         Ok(())
     }
 }
 
-/// Writes a snapshot and what `batch` has; neither, if there is a newer one.
+/// Atomically writes `snapshot` together with `batch`. Writes nothing if a newer snapshot is already on disk.
 async fn write_snapshot(
     disk: &Disk,
     newest: &Newest,

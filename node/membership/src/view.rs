@@ -1,4 +1,4 @@
-//! What the rest of the node sees of the membership.
+//! The read-only view of the membership that the rest of the node uses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,62 +9,64 @@ use sojourn_model::placement::Layout;
 use sojourn_model::session::ReplicaId;
 use tokio::sync::watch;
 
-/// The life of a node in the membership.
+/// The lifecycle state of a cluster member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
-    /// Has a replica id, is not yet part of the layout.
+    /// The node has a replica ID, but is not yet part of the layout.
     Joining,
-    /// Holds partitions and takes calls.
+    /// The node stores partitions and serves requests.
     Active,
-    /// Hands its partitions over.
+    /// The node is handing its partitions over to other nodes.
     Draining,
-    /// Fenced for ever.
+    /// The node was permanently removed, and can never return under the same replica ID.
     Removed,
 }
 
-/// One node as committed by Raft, at the address that it has told last.
+/// A cluster member as committed in Raft. In a membership view, the address is the node's most recently
+/// announced address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// Allotted once.
+    /// The node's replica ID, which is assigned once and never reused.
     pub replica: ReplicaId,
-    /// Unique in the cluster; the name in its certificate.
+    /// The node's name. It is unique among current members, and matches the node's certificate.
     pub name: String,
-    /// The region in its certificate.
+    /// The node's region, which matches the node's certificate.
     pub region: String,
-    /// `host:port` for clients and nodes.
+    /// The `host:port` address at which clients and peers reach the node.
     pub address: String,
-    /// Its share of partitions relative to other nodes of its region, from 1.
+    /// The node's share of partitions relative to the other nodes in its region. At least 1.
     pub weight: u32,
-    /// Its availability zone; empty if it has none.
+    /// The node's availability zone, or empty if it has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub zone: String,
-    /// Where it is in its life.
+    /// Whether the node is joining, active, draining or removed.
     pub state: NodeState,
-    /// 16 random bytes of its disk, as hexadecimal; tells a restart from a wiped or cloned node.
+    /// The random 16-byte ID of the node's data directory, in hexadecimal. It distinguishes a restarted node
+    /// from a wiped or cloned node.
     pub store_id: String,
 }
 
-/// The membership at one moment, as this node knows it.
+/// A snapshot of the cluster membership, as this node knows it.
 #[derive(Clone, Debug)]
 pub struct Membership {
-    /// The cluster.
+    /// The ID of the cluster.
     pub cluster_id: String,
-    /// Raft's log index of the last applied change.
+    /// The Raft log index of the last applied entry.
     pub epoch: u64,
-    /// Every node ever, removed ones included.
+    /// All nodes that have ever joined, including removed nodes.
     pub nodes: BTreeMap<ReplicaId, Node>,
-    /// Which nodes hold which partitions.
+    /// The assignment of partitions to nodes.
     pub layout: Arc<Layout>,
-    /// Which nodes vote.
+    /// The nodes that are Raft voters.
     pub voters: Vec<ReplicaId>,
-    /// The Raft leader this node knows of.
+    /// The current Raft leader, if this node knows of one.
     pub leader: Option<ReplicaId>,
-    /// The Raft term.
+    /// The current Raft term.
     pub term: u64,
-    /// The fingerprints of the nodes' cluster keys, as far as they have told them.
+    /// The cluster key fingerprint of each node that has announced one.
     pub keys: BTreeMap<ReplicaId, KeyFingerprint>,
 }
 
-/// Follows the membership.
+/// A receiver that provides the current membership view and notifies of changes.
 pub type MembershipWatch = watch::Receiver<Arc<Membership>>;

@@ -1,6 +1,9 @@
-//! PURE. Keeps zones out of the Raft log until every member supports them.
+//! Keeps availability zones out of the Raft log until every member supports them.
 //!
-//! Each node computes the layout from the committed state. An earlier release ignores zones, and would compute another.
+//! Each node computes the layout from the committed state. An earlier release ignores zones, so it would
+//! compute a different layout.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +19,8 @@ fn are_in_use(nodes: &BTreeMap<ReplicaId, Node>) -> bool {
     members(nodes).any(|node| !node.zone.is_empty())
 }
 
-/// Removes the zone from a join while a member may not support it. The node repeats its join until the zone is committed.
+/// Removes the zone from a join request unless every member supports zones. The joining node repeats its
+/// request until the zone is committed.
 pub(super) fn withhold(change: &mut Change, nodes: &BTreeMap<ReplicaId, Node>, book: &AddressBook) {
     if let Change::Join(candidate) = change
         && !are_in_use(nodes)
@@ -26,7 +30,7 @@ pub(super) fn withhold(change: &mut Change, nodes: &BTreeMap<ReplicaId, Node>, b
     }
 }
 
-/// Rejects a node of an earlier release once zones are in use.
+/// Rejects a joining node that does not support zones, if the cluster already uses them.
 pub(super) fn check_joiner(nodes: &BTreeMap<ReplicaId, Node>, supports_zones: bool) -> Result<(), Refusal> {
     if supports_zones || !are_in_use(nodes) {
         return Ok(());

@@ -1,4 +1,5 @@
-//! PURE. What can be done to a session.
+//! The commands that change a session, and their replies. This module is pure: it uses no clock, randomness
+//! or I/O.
 
 use std::sync::Arc;
 
@@ -7,37 +8,40 @@ use bytes::Bytes;
 use crate::session::codec::excerpt::Parts;
 use crate::session::{AuthBlock, Dot, Generation, Name, SecretHash, Session, Value};
 
-/// One change of one session.
+/// A write operation on one session.
 #[derive(Debug, Clone)]
 pub enum Command {
-    /// Inserts a session; never changes one that is or was there.
+    /// Creates a session. It never changes a session that already exists or has ended.
     Create(Create),
     /// Changes a live session.
     Update(Update),
-    /// Moves the idle deadline of a live session.
+    /// Extends the idle deadline of a live session.
     Touch,
-    /// Gives a live session another id, and changes it, as one.
+    /// Replaces a live session's ID and updates its content atomically.
     Rotate(Rotate),
-    /// Notes that an id was used that had been replaced; at most once in a while.
+    /// Records that a request used a session ID that a rotation had invalidated. Replays in quick succession
+    /// are recorded only once.
     MarkReplay,
-    /// Ends a session for ever. Repeating it is no error and has no effect.
+    /// Revokes a session permanently. This command is idempotent.
     Revoke {
-        /// Why, for audit.
+        /// The reason for the revocation, for auditing.
         reason: Arc<str>,
     },
-    /// Ends a session for lying idle, unless it was used after that; not for users.
+    /// Ends an idle session, unless it was used after `last_seen_ms`. Clients cannot send this command.
     Lapse {
-        /// Its last use as all replicas know it, in milliseconds since the Unix epoch.
+        /// The time of the session's last use that all replicas agree on, in milliseconds since the Unix
+        /// epoch.
         last_seen_ms: u64,
     },
-    /// Merges a live session as it was exported. Never brings one back that has ended.
+    /// Imports an exported live session by merging it. It never resurrects a session that has ended.
     Merge(Box<Session>),
     /// Writes a Redis key.
     Key(KeyWrite),
 }
 
 impl Command {
-    /// Notes a use of a live session, and gives it another idle time-out if there is one, in milliseconds.
+    /// Builds the command that touches a live session. If `idle_timeout_ms` is set, the command also changes
+    /// the idle timeout.
     #[must_use]
     pub fn touch(idle_timeout_ms: Option<u64>, exact_deadline: bool) -> Self {
         if idle_timeout_ms.is_none() && !exact_deadline {
@@ -46,7 +50,7 @@ impl Command {
         Self::Update(Update { touch: true, idle_timeout_ms, exact_deadline, ..Update::default() })
     }
 
-    /// The entries of a session that it is about; none if it takes the whole session.
+    /// Returns the session fields that this command reads or writes, or `None` if it needs the whole session.
     pub fn parts(&self) -> Option<Parts<'_>> {
         match self {
             Self::Touch => Some(Parts::default()),
@@ -58,11 +62,14 @@ impl Command {
 }
 
 impl Changes {
+    /// Returns the session fields that these changes and the preconditions in `expected` access, or `None` if
+    /// the changes replace the login.
     fn parts<'c>(&'c self, expected: &'c [Expectation]) -> Option<Parts<'c>> {
         let Changes { set_attributes, remove_attributes, add_counters, change_sets, set_auth } = self;
         let attributes = (set_attributes.iter().map(|(name, _)| name))
             .chain(remove_attributes)
             .chain(expected.iter().map(|expected| &expected.name));
+        // Individual members are listed only when the write changes exactly one set.
         let members = <&[SetChange; 1]>::try_from(&change_sets[..]).ok().map(|[only]| {
             let mut members: Vec<&[u8]> =
                 only.add.iter().chain(&only.remove).map(|member| &**member).collect();
@@ -86,146 +93,151 @@ fn ascending<'c>(names: impl Iterator<Item = &'c Name>) -> Vec<&'c str> {
     names
 }
 
-/// One write of a Redis key.
+/// A write to one Redis key.
 #[derive(Debug, Clone)]
 pub struct KeyWrite {
-    /// What happens to the record.
+    /// Whether the write changes, creates or deletes the key.
     pub action: KeyAction,
-    /// The generation that the writer read.
+    /// The key's generation when the writer read the key.
     pub generation: Generation,
-    /// When the writer read it, in milliseconds since the Unix epoch. TTLs count from here.
+    /// The time at which the writer read the key, in milliseconds since the Unix epoch. TTLs are relative to
+    /// this time.
     pub now_ms: u64,
-    /// The content to change, or the first content of a new generation.
+    /// The changes to apply, or the initial content of a new generation.
     pub changes: Changes,
-    /// What happens to the TTL.
+    /// The change to the key's TTL.
     pub ttl: TtlChange,
 }
 
-/// What a [`KeyWrite`] does to the record.
+/// The kind of a [`KeyWrite`]: a change, a new generation or a delete.
 #[derive(Debug, Clone)]
 pub enum KeyAction {
-    /// Changes the generation that the writer read.
+    /// Changes the content of the generation that the writer read.
     Change,
-    /// Starts a generation.
+    /// Starts a new generation of the key.
     Begin(KeyBirth),
-    /// Leaves a tombstone, even if the key is unknown here.
+    /// Deletes the key. This writes a tombstone even if this replica has no record of the key.
     Delete {
         /// The key's namespace.
         namespace: Arc<str>,
-        /// False while the last release must be able to read the tombstone.
+        /// Whether a key without a generation gets one in its tombstone. This is false while the previous
+        /// release must be able to read the tombstone.
         raises_epoch: bool,
     },
 }
 
-/// What is settled when a generation starts.
+/// The properties that are fixed when a new generation of a Redis key starts.
 #[derive(Debug, Clone)]
 pub struct KeyBirth {
     /// The key's namespace.
     pub namespace: Arc<str>,
-    /// How the generation follows the one that the writer read.
+    /// How the new generation relates to the generation that the writer read.
     pub succession: Succession,
     /// The TTL in milliseconds, unless [`KeyWrite::ttl`] overrides it.
     pub idle_timeout_ms: u64,
-    /// The longest that the generation may live, in milliseconds.
+    /// The maximum lifetime of the generation, in milliseconds.
     pub absolute_timeout_ms: u64,
-    /// See [`crate::session::Birth::tag`].
+    /// Two bits in which the Redis front end stores the key's logout rule. They become
+    /// [`crate::session::Birth::tag`].
     pub tag: u8,
 }
 
-/// How a new generation follows the previous one.
+/// The reason why a new generation of a Redis key starts, which determines its generation number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Succession {
-    /// A record without a generation, which the last release can read.
+    /// The key is created without a generation number, so that the previous release can read the record.
     SingleUse,
-    /// The key was absent.
+    /// The key is created because it was absent.
     Recreation,
-    /// The same content, without the markers of removed fields.
+    /// The key is rewritten with the same content, to drop the markers of removed fields.
     Compaction,
     /// The key is deleted and written again in one step.
     Delete,
 }
 
-/// What a [`KeyWrite`] does to the TTL.
+/// The effect of a [`KeyWrite`] on the key's TTL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TtlChange {
-    /// Nothing.
+    /// Leaves the TTL unchanged.
     Keep,
-    /// The key expires after so many milliseconds. A century exactly means no TTL.
+    /// Sets the TTL, in milliseconds. A value of exactly one century means that the key has no TTL.
     Set(u64),
-    /// No TTL. This wins over a concurrent [`Self::Unpin`].
+    /// Removes the TTL. This wins over a concurrent [`Self::Unpin`].
     Pin,
-    /// Falls back to the TTL of the birth, so that an emptied hash or set is eventually collected.
+    /// Restores the TTL that the generation started with, so that an emptied hash or set eventually expires.
     Unpin,
 }
 
-/// A session to insert.
+/// The parameters for creating a session.
 #[derive(Debug, Clone)]
 pub struct Create {
-    /// Its namespace, already checked.
+    /// The session's namespace, which the caller has already validated.
     pub namespace: Arc<str>,
-    /// How long it may lie idle, in milliseconds.
+    /// The idle timeout, in milliseconds.
     pub idle_timeout_ms: u64,
-    /// How long it may live at most, in milliseconds.
+    /// The absolute timeout (the maximum lifetime), in milliseconds.
     pub absolute_timeout_ms: u64,
-    /// Its first content.
+    /// The session's initial content.
     pub changes: Changes,
 }
 
-/// A change of a live session, applied as one.
+/// An atomic update of a live session.
 #[derive(Debug, Clone, Default)]
 pub struct Update {
-    /// What to change.
+    /// The changes to the session's content.
     pub changes: Changes,
-    /// Also move the idle deadline.
+    /// Whether to also extend the idle deadline.
     pub touch: bool,
-    /// If given, also change how long it may lie idle, in milliseconds, as near as its limits
-    /// allow. That moves the idle deadline, too.
+    /// A new idle timeout in milliseconds, which is clamped to the session's limits. Setting it also moves
+    /// the idle deadline.
     pub idle_timeout_ms: Option<u64>,
-    /// Move the idle deadline to the second, and not only by a twentieth of the time-out.
+    /// Whether the idle deadline must be accurate to the second. Otherwise, it moves only once a twentieth of
+    /// the idle timeout has passed.
     pub exact_deadline: bool,
-    /// What must hold on this replica, or nothing is changed.
+    /// Preconditions for the update. If any of them is not met on this replica, nothing is changed.
     pub expected: Vec<Expectation>,
 }
 
-/// What an attribute must hold for a change to be made.
+/// A compare-and-set precondition on one attribute.
 #[derive(Debug, Clone)]
 pub struct Expectation {
-    /// The attribute.
+    /// The attribute's name.
     pub name: Name,
-    /// Its value; none: it must not be there.
+    /// The value that the attribute must have, or `None` if the attribute must be absent.
     pub value: Option<Value>,
 }
 
-/// Another id for a live session.
+/// The parameters for rotating the ID of a live session.
 #[derive(Debug, Clone)]
 pub struct Rotate {
-    /// The new id.
+    /// The hash of the new session ID.
     pub secret: SecretHash,
-    /// For how long the id shown is still accepted, in milliseconds, at most
-    /// [`crate::session::rotation::GRACE_MS_MAX`]; 0, for a login or step-up: it and
-    /// all before it are dead at once.
+    /// The grace period during which the presented ID is still accepted, in milliseconds. The maximum is
+    /// [`crate::session::rotation::GRACE_MS_MAX`]. A login or step-up uses 0, which immediately invalidates
+    /// all earlier IDs.
     pub grace_ms: u64,
-    /// What to change with it.
+    /// The update to apply atomically with the rotation.
     pub update: Update,
 }
 
-/// Content to change; all of it or nothing. Later entries of one name win.
+/// Changes to a session's content, which are applied atomically. If a name appears more than once, the last
+/// entry wins.
 #[derive(Debug, Clone, Default)]
 pub struct Changes {
     /// Attributes to write.
     pub set_attributes: Vec<(Name, Value)>,
-    /// Attributes to remove; names that hold no value are passed over.
+    /// Attributes to remove. Attributes that do not exist are ignored.
     pub remove_attributes: Vec<Name>,
     /// Amounts to add to counters.
     pub add_counters: Vec<(Name, i64)>,
-    /// Changes of sets.
+    /// Members to add to or remove from sets.
     pub change_sets: Vec<SetChange>,
-    /// Replaces the login as a whole.
+    /// A new login, which replaces the entire current login.
     pub set_auth: Option<AuthBlock>,
 }
 
 impl Changes {
-    /// True if nothing is to be changed.
+    /// Returns whether there are no changes.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.set_attributes.is_empty()
@@ -236,54 +248,55 @@ impl Changes {
     }
 }
 
-/// Additions to and removals from one set.
+/// The members to add to and remove from one set.
 #[derive(Clone)]
 pub struct SetChange {
-    /// The set.
+    /// The set's name.
     pub name: Name,
     /// Members to add.
     pub add: Vec<Bytes>,
-    /// Members to remove; those that are not in the set are passed over.
+    /// Members to remove. Members that are not in the set are ignored.
     pub remove: Vec<Bytes>,
 }
 
 impl std::fmt::Debug for SetChange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Members are the user's: only their number may reach a log.
+        // Members are user data, so only their count may appear in logs.
         write!(f, "SetChange(+{}, -{})", self.add.len(), self.remove.len())
     }
 }
 
-/// What a command answers.
+/// The result of a successful command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// The session was inserted.
+    /// The session was created.
     Created,
-    /// The session was changed.
+    /// The session was updated.
     Updated,
-    /// All that was brought is in the session.
+    /// The session now contains the entire imported state.
     Merged,
-    /// The session has ended for lying idle, or goes on because it was used.
+    /// The idle check has finished. The session either ended, or remains valid because it was used again.
     LapseJudged,
-    /// The session has this id.
+    /// The session's ID was rotated.
     Rotated {
-        /// The id.
+        /// The hash of the session's current ID.
         secret: SecretHash,
     },
-    /// It is noted, by this command or by one before it.
+    /// The replay is recorded, either by this command or by an earlier one.
     ReplayMarked,
-    /// The idle deadline was moved, or is close enough to stay.
+    /// The idle deadline was extended, or was recent enough that it did not need an update.
     Touched {
-        /// When the session now ends if it is not used again, in milliseconds since the Unix epoch.
+        /// The time at which the session expires unless it is used again, in milliseconds since the Unix
+        /// epoch.
         expires_at_ms: u64,
     },
-    /// The session is ended.
+    /// The session is revoked, either by this command or by an earlier one.
     Revoked {
-        /// When the revocation that holds was made, in milliseconds since the Unix epoch.
+        /// The time of the winning revocation, in milliseconds since the Unix epoch.
         revoked_at_ms: u64,
-        /// The reason that holds.
+        /// The reason given for the winning revocation.
         reason: Arc<str>,
-        /// The write that it was made by.
+        /// The ID of the write that revoked the session.
         dot: Dot,
     },
 }

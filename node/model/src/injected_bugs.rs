@@ -1,19 +1,20 @@
-//! Small faults, planted so that the simulator can prove that it finds such.
+//! Deliberately injected bugs, which prove that the simulator can detect real ones.
 //!
-//! They are compiled in only with the feature `planted-bugs`, and even then none
-//! is active until a simulation names one for its own thread. The pure rooms
-//! ask a thread-local for it, which they otherwise may not: a release has no
-//! trace of the question, since `planted!` is the literal `false` there.
+//! The bugs are compiled in only with the `planted-bugs` feature. Even then, a bug is inactive until a
+//! simulation activates it for its own thread. The check reads a thread-local variable, which pure modules
+//! are otherwise not allowed to do. Release builds contain no checks, because `planted!` expands to `false`
+//! there.
 //!
-//! Each is one condition at one place in the path that clients use: a mistake
-//! that a person could make.
+//! Each bug is a single condition on a code path that clients use, and models a mistake that a developer
+//! could make.
 
 macro_rules! injected_bugs {
     (
         core { $($core:ident $core_name:literal $core_what:literal),* $(,)? }
         full { $($full:ident $full_name:literal $full_what:literal),* $(,)? }
     ) => {
-        /// A planted fault. Where nothing else is said, both levels of simulation can see it.
+        /// A deliberately injected bug. Both simulation levels can detect it, unless its description says
+        /// otherwise.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum InjectedBug {
             $(#[doc = $core_what] $core,)*
@@ -21,23 +22,23 @@ macro_rules! injected_bugs {
         }
 
         impl InjectedBug {
-            /// All of them.
+            /// Every injected bug, in declaration order.
             pub const ALL: &[Self] = &[$(Self::$core,)* $(Self::$full),*];
 
-            /// Its name on a command line.
+            /// Returns the bug's name on the simulator's command line.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self { $(Self::$core => $core_name,)* $(Self::$full => $full_name),* }
             }
 
-            /// What it breaks, in words.
+            /// Returns a one-sentence description of what the bug breaks.
             #[must_use]
             pub fn what(self) -> &'static str {
                 match self { $(Self::$core => $core_what,)* $(Self::$full => $full_what),* }
             }
 
-            /// Whether it is in code that the simulator's core level runs too: everything
-            /// but gRPC, the change feed and the tasks that carry links.
+            /// Returns whether the simulator's core level runs the code that contains this bug. That level
+            /// excludes gRPC, the change feed and the tasks that drive replication links.
             #[must_use]
             pub fn is_in_core(self) -> bool {
                 match self { $(Self::$core => true,)* $(Self::$full => false),* }
@@ -48,7 +49,7 @@ macro_rules! injected_bugs {
 
 injected_bugs! {
     core {
-        // Fast ways.
+        // Fast paths.
         ExcerptKeepsTheLastUse "excerpt-keeps-the-last-use" "A touch that is applied to a record excerpt is not written to the record.",
         PatchHasSeenNothing "patch-has-seen-nothing" "A write that is patched into a record omits the writes that it supersedes.",
         PatchDropsConcurrentWrites "patch-drops-concurrent-writes" "A peer's write is patched over a concurrent write that it has not seen.",
@@ -72,7 +73,7 @@ injected_bugs! {
         GraceOutlivesLogin "grace-outlives-login" "A rotation without a grace period does not cancel earlier grace periods (I12).",
         LaterRoutineBeatsLogin "later-routine-beats-login" "The later of two concurrent rotations wins even if the other had no grace period (I12).",
         FutureStampMovesClock "future-stamp-moves-clock" "Timestamps far ahead of the wall clock are accepted and advance the local clock (I21).",
-        // The step.
+        // The engine's `step` function.
         TouchExtendsAbsolute "touch-extends-absolute" "A touch extends the absolute deadline (I9).",
         ExpiredIsUpdated "expired-is-updated" "An expired session accepts updates and touches (I8).",
         CreateOverRevoked "create-over-revoked" "The ID of a revoked session can be reused (I5).",
@@ -161,12 +162,12 @@ thread_local! {
     static ACTIVE: std::cell::Cell<Option<InjectedBug>> = const { std::cell::Cell::new(None) };
 }
 
-/// Makes one fault active in this thread, or none.
+/// Activates an injected bug on this thread, replacing the previous one. `None` deactivates it.
 pub fn activate(bug: Option<InjectedBug>) {
     ACTIVE.set(bug);
 }
 
-/// Whether a fault is active in this thread.
+/// Returns whether the given injected bug is active on this thread.
 #[must_use]
 pub fn is_active(bug: InjectedBug) -> bool {
     ACTIVE.get() == Some(bug)

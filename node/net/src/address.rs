@@ -1,11 +1,11 @@
-//! `host:port`, where the host is a name, an IPv4 address, or an IPv6 address in brackets.
+//! Parses `host:port` addresses. The host is a DNS name, an IPv4 address, or an IPv6 address in brackets.
 
 use std::net::Ipv6Addr;
 
-/// Host, without brackets, and port.
+/// Splits an address into its host (without brackets) and port. Returns `None` if the address is malformed.
 ///
-/// It also takes an IPv6 address without brackets, `::1:7001`, as the operating system does:
-/// earlier releases advertised such ones. What a person writes is for [`check_address`].
+/// An IPv6 address without brackets, such as `::1:7001`, is accepted because earlier releases advertised that
+/// form. Use the stricter [`check_address`] for user input.
 #[must_use]
 pub fn split_address(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':')?;
@@ -14,10 +14,11 @@ pub fn split_address(address: &str) -> Option<(&str, u16)> {
     Some((host, port.parse().ok()?)).filter(|_| is_host)
 }
 
-/// Refuses what nobody could connect to, however it resolves.
+/// Checks that `address` is a well-formed `host:port`, without resolving it.
 ///
 /// # Errors
-/// What is allowed, with the right spelling of an address whose brackets are missing.
+/// Returns a description of the expected format. If an IPv6 address lacks its brackets or port, the
+/// description includes the corrected address.
 pub fn check_address(address: &str) -> Result<(), String> {
     if let Some(spelling) = with_brackets(address) {
         return Err(format!("host:port, with an IPv6 address in brackets, as in {spelling:?}"));
@@ -25,7 +26,8 @@ pub fn check_address(address: &str) -> Result<(), String> {
     split_address(address).map(drop).ok_or_else(|| "host:port".to_owned())
 }
 
-/// How an IPv6 address that lacks its brackets, or its port, is written.
+/// Returns the corrected form of an IPv6 address that lacks its brackets or port. Returns `None` for any
+/// other input.
 fn with_brackets(address: &str) -> Option<String> {
     let is_v6 = |host: &str| host.split('%').next().is_some_and(|host| host.parse::<Ipv6Addr>().is_ok());
     if let Some((host, port)) = address.rsplit_once(':')

@@ -1,5 +1,5 @@
-//! Connecting to a name that stands for several addresses, some of which may be silent
-//! ("Happy Eyeballs", RFC 8305).
+//! Connects to a host that has several addresses, some of which may be unresponsive ("Happy Eyeballs", RFC
+//! 8305).
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,36 +10,39 @@ use tokio::net::TcpStream;
 
 use crate::split_address;
 
-/// How long an attempt has before the next address is tried beside it (RFC 8305, section 5).
+/// How long to wait for a connection attempt before also trying the next address (RFC 8305, section 5).
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// Connects to `host:port`: to whichever address of the host answers first.
+/// Resolves `host:port`, and connects to whichever address of the host responds first.
 ///
-/// It has no time limit of its own: the system gives a silent address up after minutes.
+/// This function has no timeout. The operating system takes minutes to give up on an unresponsive address.
 ///
 /// # Errors
-/// The host is not known, or none of its addresses takes a connection.
+/// Fails if the address is malformed, the host cannot be resolved, or none of its addresses accepts a
+/// connection.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let malformed =
         || io::Error::new(io::ErrorKind::InvalidInput, format!("{address:?} is not a host:port address"));
     let host_and_port = split_address(address).ok_or_else(malformed)?;
-    // The resolver gives them in the order of RFC 6724.
+    // The resolver sorts the addresses by preference (RFC 6724).
     let addresses = tokio::net::lookup_host(host_and_port).await?.collect();
     connect_first(addresses).await
 }
 
-/// Connects to whichever address answers first. They are tried in their order, the families in
-/// turn: each a little after the one before, or as soon as one has failed.
+/// Connects to whichever of `addresses` responds first.
+///
+/// Addresses are tried in order, alternating between IPv6 and IPv4. Each attempt starts after a short delay,
+/// or as soon as an earlier attempt fails.
 ///
 /// # Errors
-/// Why the first one that failed did, if all have.
+/// Returns the first error if all attempts fail.
 pub async fn connect_first(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
     let mut waiting = in_turn(addresses).into_iter();
     let mut attempts = FuturesUnordered::new();
     let mut reason = None;
     loop {
         attempts.extend(waiting.next().map(TcpStream::connect));
-        // The others are given up when this returns.
+        // Returning drops `attempts`, which cancels the attempts that are still in progress.
         tokio::select! {
             biased;
             ended = attempts.next() => match ended {
@@ -55,7 +58,8 @@ pub async fn connect_first(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> 
     }
 }
 
-/// IPv6 and IPv4 take turns, the family of the first address first (RFC 8305, section 4).
+/// Reorders addresses so that IPv6 and IPv4 alternate, starting with the family of the first address (RFC
+/// 8305, section 4).
 fn in_turn(addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let is_first_v6 = addresses.first().is_some_and(SocketAddr::is_ipv6);
     let (first, second): (Vec<_>, Vec<_>) =

@@ -1,6 +1,6 @@
-//! Keeps the passwords of URLs out of error messages.
+//! Redacts URL credentials in error messages.
 
-/// Replaces the user and password of every URL, and of every `user:password@host`, in a message.
+/// Replaces the credentials in every URL and every `user:password@host` in `message` with `***`.
 #[must_use]
 pub fn hide_credentials(message: &str) -> String {
     let hide = |word: &str| {

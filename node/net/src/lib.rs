@@ -1,5 +1,4 @@
-//! Addresses as people write them, and connecting to them: what nodes, the client library and
-//! the command line share.
+//! Parses `host:port` addresses and connects to them. Nodes, the client library and the CLI share this crate.
 
 mod address;
 mod connect;

@@ -1,8 +1,9 @@
-//! Keeps an attempt to connect that one call has given up from failing a later call.
+//! Prevents the connection attempt of a canceled request from failing a later request.
 //!
-//! A tonic channel polls its attempt only while a call waits for it. If that call is dropped, the attempt is suspended, and
-//! the next call resumes it, be it hours later. By then its time is over or the peer has closed the socket, and that call
-//! would fail although the peer is well.
+//! A tonic channel polls its connection attempt only while a request is waiting for it. If that request is
+//! dropped, the attempt is suspended until the next request resumes it, possibly hours later. By then the
+//! attempt has timed out or the peer has closed the socket, so the new request would fail although the peer
+//! is healthy.
 
 use std::io;
 use std::pin::pin;
@@ -11,14 +12,18 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt};
 
-/// An attempt asks to be polled this often. It was suspended if that happens later by as much again.
+/// How often a connection attempt schedules a wakeup. The attempt counts as suspended if a wakeup is more
+/// than one interval late.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The connection that `attempt` makes within `timeout`. An attempt that was suspended counts only if its connection is
-/// open; otherwise another one follows. It is not simply dropped, so that short calls get a slow connection in the end.
+/// Connects by running `attempt` with a timeout, and dials again if the attempt went stale while nothing
+/// polled it.
+///
+/// A suspended attempt is still used if it produces an open connection. This lets a series of short requests
+/// eventually establish a slow connection.
 ///
 /// # Errors
-/// An attempt that was not suspended has failed, or has taken too long.
+/// Fails if an attempt that was not suspended fails or exceeds `timeout`.
 pub async fn redial_if_stale<Stream, Attempt>(
     timeout: Duration,
     attempt: impl Fn() -> Attempt,
@@ -37,7 +42,7 @@ where
     }
 }
 
-/// The output of a future, and whether it was suspended.
+/// Awaits `future`, and returns its output and whether polling was suspended in the meantime.
 #[expect(
     clippy::disallowed_methods,
     reason = "the delay of a timer, by the timers' clock, which a simulation controls"
@@ -54,7 +59,7 @@ async fn watched<T>(future: impl Future<Output = T>) -> (T, bool) {
     }
 }
 
-/// Takes no byte from the stream.
+/// Returns whether the stream is still open, without blocking or consuming any bytes.
 fn is_open(stream: &mut (impl AsyncBufRead + Unpin)) -> bool {
     stream.fill_buf().now_or_never().is_none_or(|read| read.is_ok_and(|bytes| !bytes.is_empty()))
 }
@@ -67,8 +72,10 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(5);
 
-    /// What the peer has sent on the connection that is given. The first attempt takes so many round trips of a second,
-    /// and ends with what its peer has sent; none if it is refused.
+    /// Dials a fake peer, and returns what the peer sent on the resulting connection, or `None` on failure.
+    ///
+    /// The first attempt takes `round_trips` seconds, and is suspended for `suspended_s` seconds. It yields
+    /// `first`, or is refused if `first` is `None`. Later attempts yield "second".
     async fn dial(round_trips: u32, first: Option<&'static str>, suspended_s: u64) -> Option<&'static str> {
         let is_first = Cell::new(true);
         let mut dialing = pin!(redial_if_stale(TIMEOUT, || async {

@@ -1,4 +1,4 @@
-//! Names with several addresses, of which some are silent or refuse.
+//! Tests connecting to hosts with several addresses, some of which are unresponsive or refuse connections.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests, helpers included")]
 
@@ -9,11 +9,12 @@ use std::time::Duration;
 use sojourn_net::{connect, connect_first};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-/// Far below the minutes after which the system gives a silent address up.
+/// The time limit for connecting. It is far shorter than the minutes that the operating system waits for an
+/// unresponsive address.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// An address that takes packets and answers none, as one behind a firewall does: its
-/// listener has more connections waiting than it may.
+/// A listener that never responds to new connections, like a host behind a firewall. It works by filling its
+/// accept backlog.
 struct Silent {
     address: SocketAddr,
     _listener: TcpListener,
@@ -51,7 +52,8 @@ async fn silent_addresses_do_not_keep_from_the_one_that_answers() {
 
 #[tokio::test]
 async fn an_address_that_refuses_is_passed_over_at_once_and_told_if_all_fail() {
-    // Bound without listening: it refuses connections, and no listener gets its port.
+    // A socket that is bound but not listening refuses connections, and keeps other listeners from taking its
+    // port.
     let bound = TcpSocket::new_v4().unwrap();
     bound.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let closed = bound.local_addr().unwrap();

@@ -1,10 +1,12 @@
-//! PURE. A node's address in the form that Sentinel clients expect: host and port apart.
+//! A node's address as a separate host and port, which is the form that Sentinel clients expect.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::net::IpAddr;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Address {
-    /// A name or an IP address, without brackets.
+    /// A host name or an IP address. IPv6 addresses have no brackets.
     pub(super) host: String,
     pub(super) port: u16,
 }

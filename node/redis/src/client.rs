@@ -1,4 +1,5 @@
-//! What the commands of one connection share while they run concurrently, and how they reach the request service.
+//! The state that Redis commands share per node and per connection, and the code that runs them as
+//! transactions of the request service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,25 +26,26 @@ use super::rules::{Families, Rules};
 use super::script::{Scripts, Slots};
 use super::stats::Stats;
 
-/// How many databases there are, from 0.
+/// The number of logical databases. `SELECT` numbers them from 0.
 pub(super) const DATABASES: u32 = 16;
-/// What a connection may buffer without charge: enough for a pipeline of ordinary sessions.
+/// The bytes that a connection may buffer before they count against the node's buffer budget. This is enough
+/// for a pipeline of typical sessions.
 const FREE_BYTES: usize = 128 << 10;
 
-/// What all connections of a node share.
+/// The state that all Redis connections of a node share.
 pub(super) struct Shared {
     pub(super) keys: Arc<Keys>,
     pub(super) env: Environment,
     pub(super) rules: Rules,
     pub(super) families: Mutex<Families>,
     pub(super) discards: DiscardLog,
-    /// By database.
+    /// The namespace of each database, indexed by database number.
     pub(super) namespaces: Vec<String>,
     pub(super) channels: Arc<Channels>,
     pub(super) events: Events,
     pub(super) scripts: Scripts,
     pub(super) script_slots: Slots,
-    /// By user. The common password has the empty name.
+    /// The passwords by user name. The common password is stored under the empty name.
     pub(super) passwords: Arc<Passwords>,
     pub(super) buffers: Arc<ClientBuffers>,
     pub(super) limits: Limits,
@@ -53,11 +55,13 @@ pub(super) struct Shared {
 }
 
 impl Shared {
-    /// Fails with the error that health checks and clients know, whatever keeps the node from serving.
+    /// Fails if the node is not ready. The error is always `LOADING`, regardless of the cause, because
+    /// clients and health checks recognize that error.
     pub(super) fn check_ready(&self) -> Answer<()> {
         self.keys.check_ready().or_else(|_| error(LOADING))
     }
 
+    /// Counts an HTTP request that arrived on the Redis port, and logs a warning each time the total doubles.
     pub(super) fn report_http_request(&self, from: &str) {
         let total = self.http_requests.fetch_add(1, Ordering::Relaxed) + 1;
         if total.is_power_of_two() {
@@ -69,7 +73,8 @@ impl Shared {
         }
     }
 
-    /// `user` is the one whose limit is reached; empty for `redis.connections_max`.
+    /// Counts and logs a connection that was rejected by a connection limit. `user` names the user whose
+    /// limit was reached, and is empty if the limit was `redis.connections_max`.
     pub(super) fn report_rejection(&self, user: &str) {
         let total = self.keys.counters().redis().connection_rejected();
         // Clients retry in a tight loop, which must not flood the log.
@@ -83,7 +88,8 @@ impl Shared {
     }
 }
 
-/// A connection as one user in one database.
+/// The context in which a connection's commands run: the authenticated user, the selected database and the
+/// memory account.
 #[derive(Clone)]
 pub(super) struct Client {
     pub(super) shared: Arc<Shared>,
@@ -93,7 +99,7 @@ pub(super) struct Client {
     pub(super) account: Account,
 }
 
-/// The key versions that `WATCH` has noted, by name.
+/// The version of each watched key at the time of `WATCH`, by key name.
 pub(super) type Watched = BTreeMap<Bytes, u64>;
 
 impl Client {
@@ -114,7 +120,8 @@ impl Client {
         self.shared.namespaces.get(self.database as usize).map_or("", String::as_str)
     }
 
-    /// Admits one command. `audit_name` is its name in upper case.
+    /// Checks the client's grant and rate limit for one command. `audit_name` is the command's name in
+    /// uppercase.
     #[inline]
     pub(super) fn permit(&self, audit_name: &'static str, role: Role) -> Answer<Permit<'_>> {
         Ok(Permit::request(&self.caller, audit_name, role, self.namespace())?)
@@ -136,7 +143,8 @@ impl Client {
         self.shared.keys.counters().redis().tally().add(command.index, matches!(reply, Reply::Error(_)));
     }
 
-    /// Reports what a committed transaction did.
+    /// Applies the side effects of a committed transaction: counts discarded writes, emits `del` events, and
+    /// schedules `expired` events.
     #[inline]
     pub(super) fn report(&self, effects: Effects) {
         let shared = &self.shared;
@@ -151,8 +159,10 @@ impl Client {
         }
     }
 
-    /// Runs `run` atomically on some keys. It may be called several times; the result is that of the last call. If it
-    /// fails or a watched key has changed, nothing is written, and the latter returns `None`.
+    /// Runs `run` as an atomic transaction on the keys in `names` and `watched`.
+    ///
+    /// `run` may be called several times, and only its last call counts. Nothing is written if `run` fails.
+    /// If a watched key has changed, nothing is written and the result is `None`.
     pub(super) async fn transact<T: Send>(
         &self,
         permit: &Permit<'_>,
@@ -165,7 +175,8 @@ impl Client {
         let mut result = Ok(None);
         let mut effects = Effects::default();
         let mut charge = self.account.charge(0);
-        // Nobody will read the reply of a connection that was closed for its memory.
+        // Stop early if the connection was evicted for using too much memory, because nobody will read the
+        // reply.
         let check_open = || {
             if self.account.evicted().is_cancelled() {
                 error("OOM the connection exceeded its buffer limit")
@@ -187,11 +198,15 @@ impl Client {
                     check_open()?;
                     let outcome = run(&mut transaction)?;
                     charge.set(transaction.bytes());
+                    // The charge above can exceed the buffer budget and evict this connection, so check again
+                    // before the commit.
                     check_open()?;
                     decision = transaction.finish(&mut planner);
                     Ok(Some(outcome))
                 }),
             };
+            // Each run replaces the effects of the previous run, so a retried transaction applies them only
+            // once.
             effects = planner.effects;
             decision
         };
@@ -200,7 +215,8 @@ impl Client {
         result
     }
 
-    /// The versions of some keys. Every later read in the region returns these versions or newer ones.
+    /// Reads the current versions of the given keys. Every later read in the region returns these versions or
+    /// newer ones.
     pub(super) async fn versions(&self, permit: &Permit<'_>, names: BTreeSet<Bytes>) -> Answer<Watched> {
         let mut versions = Watched::new();
         let read = |keys: Vec<(&[u8], Opened<'_>)>, _: &Context<'_>| {
@@ -208,8 +224,9 @@ impl Client {
                 keys.iter().map(|(name, opened)| (Bytes::copy_from_slice(name), opened.version())).collect();
             Decision::Commit(Vec::new())
         };
-        // A write that changes nothing waits until the versions it saw are acknowledged. After a plain read, the next
-        // `GET` could still get an older value from another replica, and `EXEC` would not notice.
+        // Use an empty write, because it waits until the versions that it read are acknowledged. After a
+        // plain read, the next `GET` could still return an older value from another replica, and `EXEC` would
+        // not detect that.
         let access = KeyAccess { writes: true, looks_up: false, locks_first: false };
         self.shared.keys.execute(permit, names.into_iter().collect(), access, None, read).await?;
         Ok(versions)

@@ -10,7 +10,8 @@ const LOG_EVERY: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct DiscardLog {
-    /// For each rule, when it was last logged.
+    /// The monotonic time of the last log message for each rule: `if_seen_absent` at index 0, and `never` at
+    /// index 1.
     logged_at: Mutex<[Option<Duration>; 2]>,
 }
 

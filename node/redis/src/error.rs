@@ -1,10 +1,10 @@
-//! What a failed call is to a Redis client.
+//! Redis error replies, and their conversion from the failures of the request service.
 
 use sojourn_base::status::{Failure, Reason};
 
 use super::protocol::Reply;
 
-/// What a command is answered, or why it is refused.
+/// The result of a Redis command. `Err` contains the error reply for the client.
 pub(super) type Answer<T = Reply> = Result<T, Reply>;
 
 pub(super) const LOADING: &str = "LOADING Redis is loading the dataset in memory";
@@ -13,12 +13,13 @@ pub(super) const SYNTAX: &str = "ERR syntax error";
 pub(super) const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
 pub(super) const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
-/// An error with this text.
+/// Returns `Err` with an error reply. `message` must start with a Redis error code, such as `ERR`.
 pub(super) fn error<T>(message: impl Into<String>) -> Answer<T> {
     Err(Reply::Error(message.into()))
 }
 
-/// Clients tell errors apart by their first word.
+/// Converts a failure to an error reply. The reply starts with a Redis error code, which clients use to
+/// classify it.
 impl From<Failure> for Reply {
     fn from(failure: Failure) -> Self {
         let code = match failure.reason() {

@@ -1,4 +1,5 @@
-//! Notifies subscribers when a key was deleted or has expired, as Redis does with `notify-keyspace-events`.
+//! Keyspace notifications: notifies subscribers when a key is deleted or expires, as Redis does with
+//! `notify-keyspace-events`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,22 +13,23 @@ use super::channels::{Channels, EXPIRED, Message};
 use super::client::{Client, Watched};
 use super::keyspace::Transaction;
 
-/// Keys whose expiry is tracked. Further ones expire without an event.
+/// The maximum number of keys whose expiry is tracked. Additional keys expire without an event.
 const KEYS_MAX: usize = 200_000;
-/// The same limit for their names, in bytes.
+/// The maximum total size of the tracked keys' names, in bytes.
 const NAME_BYTES_MAX: usize = 32 << 20;
-/// When a key that could not be read is checked again, in milliseconds.
+/// The delay before a key's expiry is checked again after a failed read, in milliseconds.
 const RETRY_MS: u64 = 1_000;
 
-/// A database and the name of a key.
+/// A database number and a key name.
 type Name = (u32, Bytes);
 
+/// Publishes the `del` and `expired` keyspace notifications.
 pub(super) struct Events {
     channels: Arc<Channels>,
     expiries: Mutex<Expiries>,
 }
 
-/// PURE. When the keys expire whose TTL was set through this node.
+/// The expiry times of the keys whose TTL was set through this node, in milliseconds since the Unix epoch.
 #[derive(Default)]
 struct Expiries {
     keys: BTreeMap<Name, u64>,
@@ -40,7 +42,7 @@ impl Events {
         Self { channels, expiries: Mutex::default() }
     }
 
-    /// Whether any client subscribes to anything, at any node.
+    /// Returns whether any node has a pub/sub subscriber.
     pub(super) fn are_heard(&self) -> bool {
         !self.channels.are_silent()
     }
@@ -54,7 +56,8 @@ impl Events {
         self.expiries.lock().add((database, name), at_ms);
     }
 
-    /// Emits `expired` for the keys that should have expired by now, and have. Another node may have extended them.
+    /// Emits an `expired` event for each tracked key that has expired. Reads each key first, because another
+    /// node may have extended its TTL.
     pub(super) async fn emit_expired(&self, internal: &Client) {
         let now_ms = internal.shared.env.clock.wall_ms();
         let due = self.expiries.lock().due(now_ms);
@@ -66,6 +69,8 @@ impl Events {
             };
             let access = KeyAccess { writes: false, looks_up: false, locks_first: false };
             let Ok(permit) = client.permit("PTTL", Role::Read) else { continue };
+            // The closure returns `None` if the key is gone, and `Some(None)` if it no longer has a TTL. A
+            // key with an extended TTL is tracked again.
             match client.transact(&permit, [name.clone()], (access, None), &Watched::new(), read).await {
                 Ok(Some(None)) => self.emit(&client, &name, EXPIRED),
                 Ok(Some(Some(None))) => {}

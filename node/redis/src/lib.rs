@@ -1,17 +1,17 @@
-//! The Redis front end, for the session libraries of web frameworks. It is a sibling of the gRPC front end, and reaches
-//! keys only through the request service.
+//! The Redis front end, which serves the session libraries of web frameworks. Like the gRPC front end, it
+//! accesses data only through the request service.
 //!
-//! | part | job |
+//! | module | responsibility |
 //! |---|---|
-//! | `listener`, `loading` | accept clients, also while the node starts |
-//! | `server`, `connection` | serve clients, run their pipelines |
-//! | `address`, `stats` | what Sentinel discovery and `INFO` report |
-//! | `protocol` | parses commands and writes replies |
-//! | `commands` | what each command does |
-//! | `client` | runs commands as transactions of the request service |
-//! | `keyspace`, `rules`, `discards` | keys as records, and the logout rules |
-//! | `script` | Lua |
-//! | `channels`, `events` | pub/sub and key events |
+//! | `listener`, `loading` | Accept connections, even while the node is starting. |
+//! | `server`, `connection` | Serve clients and run their pipelines. |
+//! | `address`, `stats` | Provide the data for Sentinel discovery and `INFO`. |
+//! | `protocol` | Parses commands and encodes replies. |
+//! | `commands` | Implements the commands. |
+//! | `client` | Runs commands as transactions of the request service. |
+//! | `keyspace`, `rules`, `discards` | Map keys to records, and apply the logout rules. |
+//! | `script` | Runs Lua scripts. |
+//! | `channels`, `events` | Implement pub/sub and keyspace notifications. |
 
 mod address;
 mod channels;

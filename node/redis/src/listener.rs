@@ -1,4 +1,4 @@
-//! Accepts the connections of Redis clients: the connection limit and TLS.
+//! Accepts Redis connections, enforces the connection limit, and performs the TLS handshake.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,22 +14,24 @@ use tokio_rustls::TlsAcceptor;
 use super::address::Address;
 use super::error::TOO_MANY_CLIENTS;
 
-/// How long to wait after a failed accept (for example: out of file descriptors).
+/// The delay after a failed `accept`, for example when the process is out of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Rejected clients that are sent an error concurrently. Further ones are disconnected without it.
+/// The maximum number of rejected clients that are sent an error concurrently. Additional clients are
+/// disconnected without an error.
 const REJECTIONS_MAX: usize = 128;
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The Redis port.
+/// The listener on the Redis port. It enforces the connection limit and, if configured, TLS.
 pub struct RedisListener {
     listener: Box<dyn Listener>,
     pub(super) env: Environment,
-    /// `None` for plaintext.
+    /// The TLS configuration, or `None` if the port accepts plaintext connections.
     tls: Option<NodeTls>,
     slots: Arc<Semaphore>,
     rejection_slots: Arc<Semaphore>,
-    /// The share of `slots` that connections may occupy before their login. `None` if there are no passwords.
+    /// Limits the number of connections that have not authenticated yet. `None` if no passwords are
+    /// configured.
     anonymous_slots: Option<Arc<EvictingSlots>>,
 }
 
@@ -45,18 +47,18 @@ pub(super) struct Incoming {
 /// A connection that is ready for commands.
 pub(super) struct Established {
     pub(super) stream: Box<dyn Connection>,
-    /// This node's address as the client knows it.
+    /// The address that the client used to reach this node.
     pub(super) address: Address,
-    /// The client's address.
     pub(super) peer: String,
-    /// Held until the client logs in.
+    /// The connection's slot in the limit on unauthenticated connections. It is released when the client
+    /// authenticates.
     pub(super) anonymous: Option<Slot>,
-    /// Counts against the connection limit until it is dropped.
+    /// Counts the connection against `redis.connections_max` until the permit is dropped.
     pub(super) _slot: OwnedSemaphorePermit,
 }
 
 impl RedisListener {
-    /// Applies the settings to a bound socket.
+    /// Wraps a bound socket with the connection limit and the TLS setting from `config`.
     #[must_use]
     pub fn new(listener: Box<dyn Listener>, config: &RedisConfig, tls: &NodeTls, env: &Environment) -> Self {
         Self {
@@ -92,6 +94,7 @@ impl RedisListener {
         if let Ok(slot) = self.slots.clone().try_acquire_owned() {
             return Some(incoming(slot, self.anonymous_slots.clone()));
         }
+        // Send the error from a separate task, so that a slow client cannot block the accept loop.
         let rejection = incoming(self.rejection_slots.clone().try_acquire_owned().ok()?, None).reject();
         let rejection = async { _ = tokio::time::timeout(REJECTION_TIMEOUT, rejection).await };
         self.env.spawn.spawn("redis.rejection", Box::pin(rejection));
@@ -100,7 +103,8 @@ impl RedisListener {
 }
 
 impl Incoming {
-    /// Completes the TLS handshake, if there is one.
+    /// Performs the TLS handshake if TLS is enabled. Returns `None` if the handshake fails, times out or is
+    /// canceled by an eviction.
     pub(super) async fn establish(self) -> Option<Established> {
         let Self { stream, endpoints: Endpoints { peer, local }, tls, slot, anonymous_slots } = self;
         let mut address = Address::parse(&local)?;
@@ -118,7 +122,8 @@ impl Incoming {
         let stream = stream
             .inspect_err(|error| sojourn_base::debug!(%error, "TLS handshake with a Redis client failed"))
             .ok()?;
-        // The client has verified the certificate for this name. It may not be valid for the IP address.
+        // Prefer the SNI name: the client has verified the certificate for that name, but the certificate may
+        // not cover the IP address.
         if let Some(name) = stream.get_ref().1.server_name() {
             name.clone_into(&mut address.host);
         }
@@ -129,7 +134,8 @@ impl Incoming {
         let Established { mut stream, _slot, .. } = self.establish().await?;
         stream.write_all(format!("-{TOO_MANY_CLIENTS}\r\n").as_bytes()).await.ok()?;
         stream.shutdown().await.ok()?;
-        // Closing with unread input would reset the connection, and the client could lose the error.
+        // Drain the input first. Closing a socket with unread input resets the connection, and the client
+        // could lose the error.
         tokio::io::copy(&mut stream, &mut tokio::io::sink()).await.ok().map(drop)
     }
 }

@@ -12,7 +12,7 @@ use super::error::LOADING;
 use super::listener::{Established, Incoming, RedisListener};
 use super::protocol::{Limits, Reader, Reply, Version};
 
-/// Clients are not authenticated here, so they get little memory and time.
+/// Small command size limits, because clients are not authenticated during startup.
 const LIMITS: Limits = Limits { parts_max: 1 << 10, bytes_max: 64 << 10, commands_max: 1 };
 const CONNECTION_LIFETIME: Duration = Duration::from_secs(30);
 
@@ -38,6 +38,7 @@ impl RedisListener {
     }
 }
 
+/// Replies to `INFO` with `loading:1`, and to every other command with a `LOADING` error.
 async fn serve(incoming: Incoming) -> Option<()> {
     let Established { mut stream, _slot, .. } = incoming.establish().await?;
     let mut reader = Reader::default();

@@ -26,33 +26,35 @@ use super::stats::Stats;
 
 /// How often the server checks whether the node has stopped being ready.
 const READINESS_INTERVAL: Duration = Duration::from_millis(100);
-/// How often expiry events are emitted, among other periodic work.
+/// The interval of the periodic maintenance, which includes emitting `expired` events.
 const UPKEEP_INTERVAL: Duration = Duration::from_millis(100);
-/// A key holds at most 1 MiB; the rest is for `MSET`.
+/// The command size limits for authenticated clients. A key stores at most 1 MiB, but `MSET` can write
+/// several keys.
 const COMMAND: Limits = Limits { parts_max: 64 << 10, bytes_max: 8 << 20, commands_max: 64 };
 
-/// What the server is built on.
+/// The dependencies and configuration that the Redis server is created from.
 pub struct RedisParts<'a> {
-    /// The request service for keys.
+    /// The request service that reads and writes Redis keys.
     pub keys: Arc<Keys>,
     /// The clock and the task spawner.
     pub env: Environment,
-    /// The settings.
+    /// The `[redis]` section of the node's configuration.
     pub config: &'a RedisConfig,
-    /// By user; the common password has the empty name. Without any, clients need none.
+    /// The passwords by user name. The common password is stored under the empty name. If there are no
+    /// passwords, clients do not need to authenticate.
     pub passwords: Arc<Passwords>,
     /// The memory budget of all client connections.
     pub buffers: Arc<ClientBuffers>,
 }
 
-/// Answers Redis clients.
+/// The server that handles a node's Redis connections.
 pub struct RedisServer {
     shared: Arc<Shared>,
     env: Environment,
 }
 
 impl RedisServer {
-    /// Creates the state that all connections share.
+    /// Creates the server and the state that all of its connections share.
     #[must_use]
     pub fn new(parts: RedisParts<'_>) -> Self {
         let RedisParts { keys, env, config, passwords, buffers } = parts;
@@ -83,7 +85,7 @@ impl RedisServer {
         Self { shared: Arc::new(shared), env }
     }
 
-    /// Serves clients until the node stops.
+    /// Starts the background tasks, and accepts connections until `stopping` is canceled.
     pub async fn serve(self, mut listener: RedisListener, stopping: CancellationToken) {
         let receive = stopping.clone().run_until_cancelled_owned(receive_broadcasts(self.shared.clone()));
         self.env.spawn.spawn("redis.broadcasts", Box::pin(async { receive.await.unwrap_or_default() }));
@@ -113,7 +115,8 @@ impl RedisServer {
                 }
             };
             let is_ready = self.shared.check_ready().is_ok();
-            // Clients and load balancers choose another node only for a new connection.
+            // Disconnect all clients when the node stops being ready, because clients and load balancers fail
+            // over only when they reconnect.
             if was_ready && !is_ready {
                 std::mem::replace(&mut disconnect, stopping.child_token()).cancel();
             }
@@ -139,7 +142,7 @@ impl RedisServer {
     }
 }
 
-/// Delivers the messages of other nodes to this node's subscribers.
+/// Delivers pub/sub messages from other nodes to this node's subscribers.
 async fn receive_broadcasts(shared: Arc<Shared>) {
     let mut broadcasts = shared.keys.replication().broadcasts();
     loop {

@@ -1,4 +1,4 @@
-//! The statistics of `INFO` that are not plain counters.
+//! The uptime and the cached key counts that `INFO` reports.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,19 +11,20 @@ use sojourn_service::service::keys::KeyCount;
 
 use super::client::Shared;
 
-/// Key counts are reused for at least this long, because many clients send `INFO` on every connect.
+/// The minimum time for which key counts are cached. Many clients send `INFO` each time they connect.
 const COUNTS_TTL_MIN: Duration = Duration::from_millis(900);
-/// Slow counts are reused for this multiple of the time that they took, which bounds their share of the CPU.
+/// Key counts are cached for at least this multiple of the time that counting took, which limits the CPU
+/// share of counting.
 const COUNTS_TTL_FACTOR: u32 = 20;
 
-/// By database.
+/// The key counts by database number.
 type KeyCounts = BTreeMap<usize, KeyCount>;
 
 pub(super) struct Stats {
-    /// On the monotonic clock.
+    /// The server's start time on the monotonic clock.
     pub(super) started_at: Duration,
     key_counts: Mutex<KeyCounts>,
-    /// When the counts expire. Locked during a refresh.
+    /// The monotonic time at which the cached counts expire. The lock is held during a refresh.
     refresh_at: tokio::sync::Mutex<Duration>,
 }
 
@@ -32,7 +33,8 @@ impl Stats {
         Self { started_at, key_counts: Mutex::default(), refresh_at: tokio::sync::Mutex::default() }
     }
 
-    /// Returns the previous counts while another request refreshes them, or if the refresh fails.
+    /// Returns the cached key counts, and refreshes them first if they have expired. Returns the old counts
+    /// if another request is refreshing them, or if the refresh fails.
     pub(super) async fn key_counts(&self, shared: &Shared) -> KeyCounts {
         let clock = &shared.env.clock;
         let start = clock.monotonic();

@@ -1,4 +1,4 @@
-//! Waiting until enough replicas have a write.
+//! Tracks which replicas have confirmed this node's writes, and waits for a quorum of confirmations.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -13,23 +13,26 @@ use super::Consistency;
 use super::core::Message;
 use super::quorum::{Quorums, Tally};
 
-/// Writes whose confirmations are kept while nobody waits: a confirmation may
-/// come before its waiter, and a caller may wait again, for more.
+/// Maximum number of writes whose confirmations are kept while no request waits for them. They are kept
+/// because a confirmation may arrive before its waiter, and a caller may wait again for a higher consistency
+/// level.
 const UNCLAIMED_MAX: usize = 16_384;
 
-/// Not enough replicas have confirmed a write in time. It stays and keeps spreading.
+/// Too few replicas confirmed a write in time. The write is not rolled back, and continues to replicate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too few replicas acknowledged in time; missing by region: {missing:?}, reached: {reached:?}")]
 pub struct AckShortfall {
-    /// How many replicas have it, by region.
+    /// The number of replicas that have confirmed the write, by region.
     pub reached: BTreeMap<String, usize>,
-    /// How many more would have been needed, by region; only regions that lack some.
+    /// The number of confirmations that are still missing, by region. Regions with enough confirmations are
+    /// omitted.
     pub missing: BTreeMap<String, usize>,
 }
 
+/// Identifies a write by its partition, origin and sequence number.
 pub(super) type Write = (Partition, Origin, u64);
 
-/// Which replicas have confirmed which writes of this node.
+/// Tracks which replicas have confirmed each write of this node.
 #[derive(Default)]
 pub struct Acks {
     inner: Mutex<Inner>,
@@ -38,9 +41,10 @@ pub struct Acks {
 #[derive(Default)]
 struct Inner {
     writes: BTreeMap<Write, Confirmed>,
-    /// Writes that nobody waited for at some time, oldest first; some may be claimed by now.
+    /// Eviction queue of writes that had no waiter when they were added, oldest first. Some may have a waiter
+    /// by now.
     unclaimed: VecDeque<Write>,
-    /// The newest layout that each replica has said it knows.
+    /// The newest layout version that each replica has reported.
     layouts: BTreeMap<ReplicaId, u64>,
 }
 
@@ -52,7 +56,8 @@ struct Confirmed {
 }
 
 impl Acks {
-    /// Takes note of what a peer's message says about the writes of `me`.
+    /// Records the write confirmations or the layout version in a peer's message. Ignores confirmations for
+    /// other incarnations of `me`, and all other messages.
     pub fn hear(&self, me: Origin, from: ReplicaId, message: &Message) {
         match message {
             Message::Applied(applied) if applied.incarnation == me.incarnation => {
@@ -63,11 +68,11 @@ impl Acks {
         }
     }
 
-    /// Waits until as many replicas have this node's write on their disks as the
-    /// level asks for, this node counting as one of them.
+    /// Waits until enough replicas have synced a write of this node to satisfy the consistency `level`. This
+    /// node counts as one of the replicas.
     ///
     /// # Errors
-    /// Too few confirmed within `timeout`.
+    /// Returns `AckShortfall` if too few replicas confirm the write within `timeout`.
     pub async fn wait_level(
         &self,
         partition: Partition,
@@ -81,7 +86,7 @@ impl Acks {
         self.wait(partition, dot, me, membership, quorums, timeout).await
     }
 
-    /// A replica says that it has synced writes of `origin`.
+    /// Records that replica `from` has synced the given writes of `origin` to disk.
     fn applied(&self, from: ReplicaId, origin: Origin, dots: &[(Partition, u64)]) {
         let mut inner = self.inner.lock();
         for (partition, seq) in dots {
@@ -89,16 +94,16 @@ impl Acks {
         }
     }
 
-    /// A replica says that from now on it knows a layout.
+    /// Records that replica `from` knows the layout with this `version`.
     fn knows_layout(&self, from: ReplicaId, version: u64) {
         let mut inner = self.inner.lock();
         let known = inner.layouts.entry(from).or_default();
         *known = version.max(*known);
     }
 
-    /// Waits until as many replicas have confirmed a write as `quorums` asks for
-    /// under the layout of the moment; `me` made it. Only confirmations count: a
-    /// version vector says what a replica holds, not what its disk would give back.
+    /// Waits until the confirmations of a write by `me` satisfy `quorums` under the current layout.
+    ///
+    /// Only confirmations count. A version vector also includes writes that a replica has not synced to disk.
     async fn wait(
         &self,
         partition: Partition,
@@ -119,13 +124,16 @@ impl Acks {
             loop {
                 let changed = claim.changed.notified();
                 tokio::pin!(changed);
-                // Registered before the look, so that no confirmation is missed in between.
+                // Register for the notification before counting, so that no confirmation is missed in
+                // between.
                 changed.as_mut().enable();
                 let current = membership.borrow_and_update().clone();
                 last = tally(&current);
                 if last.missing.is_empty() {
                     return;
                 }
+                // A new layout can change the quorums, or make a confirmation count that did not count
+                // before.
                 tokio::select! {
                     () = changed => {}
                     Ok(()) = membership.changed() => {}
@@ -136,7 +144,7 @@ impl Acks {
         in_time.map_err(|_| AckShortfall { reached: last.reached, missing: last.missing })
     }
 
-    /// Counts the replicas that have confirmed a write, and others that have it for sure.
+    /// Counts the replicas that have confirmed `write`, or for which `is_known_to_hold` returns true.
     pub(super) fn tally(
         &self,
         write: Option<Write>,
@@ -149,7 +157,8 @@ impl Acks {
         quorums.tally(has, |replica| inner.layouts.get(&replica).copied().unwrap_or_default())
     }
 
-    /// Whether enough replicas have confirmed a write or may still do so.
+    /// Returns whether `write` can still reach `quorums`, assuming that every replica for which `may_confirm`
+    /// returns true will confirm it.
     pub(super) fn may_reach(
         &self,
         write: Write,
@@ -159,7 +168,8 @@ impl Acks {
         let inner = self.inner.lock();
         let by = inner.writes.get(&write).map(|confirmed| &confirmed.by);
         let may_have = |replica| by.is_some_and(|by| by.contains(&replica)) || may_confirm(replica);
-        // Who knows a newer layout counts as soon as this node has learnt of it.
+        // Ignore layout versions. A replica with a newer layout will count as soon as this node learns that
+        // layout.
         quorums.tally(may_have, |_| 0).missing.is_empty()
     }
 }
@@ -179,6 +189,7 @@ impl Inner {
     fn evict(&mut self) {
         while self.unclaimed.len() > UNCLAIMED_MAX {
             let Some(oldest) = self.unclaimed.pop_front() else { return };
+            // A write that has a waiter only leaves the queue. Its last waiter queues it again when dropped.
             if self.writes.get(&oldest).is_some_and(|confirmed| confirmed.waiters == 0) {
                 self.writes.remove(&oldest);
             }
@@ -186,7 +197,7 @@ impl Inner {
     }
 }
 
-/// Keeps a write's confirmations while someone waits for them.
+/// A guard that keeps a write's confirmations from being evicted while a request waits for them.
 struct Claim<'a> {
     acks: &'a Acks,
     write: Write,
@@ -198,6 +209,7 @@ impl<'a> Claim<'a> {
         let mut inner = acks.inner.lock();
         let confirmed = inner.writes.entry(write).or_default();
         confirmed.waiters += 1;
+        // The node that accepted the write counts as one of its replicas.
         confirmed.by.insert(me);
         Self { acks, write, changed: confirmed.changed.clone() }
     }

@@ -1,4 +1,5 @@
-//! Messages to all nodes that nobody keeps: a node that is not linked misses them.
+//! Best-effort broadcast of pub/sub messages to all nodes. Messages are not stored, so a node without an open
+//! link misses them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,45 +11,50 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, mpsc};
 
 use super::driver::{Replication, Shared};
 
-/// Messages that wait to be sent, and those that a reader of them has yet to take. Further ones are lost.
+/// Maximum number of messages in the outgoing queue, and in the incoming queue. Messages are lost when a
+/// queue overflows.
 const WAITING_MAX: usize = 4_096;
-/// The same limit in bytes, for each direction.
+/// Maximum size of the outgoing queue, and of the incoming queue, in bytes.
 const WAITING_BYTES_MAX: usize = 32 << 20;
-/// Messages in one call.
+/// Maximum number of messages in one broadcast request.
 const BATCH_MAX: usize = 256;
-/// How long a node may take for one call. The next one waits for it, so that messages stay in their order.
+/// Timeout for one broadcast request to a peer. The next request waits until this one has finished, which
+/// keeps messages in order.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What one node tells all others.
+/// A pub/sub event that one node sends to all other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Broadcast {
-    /// A message on a channel.
+    /// A message published on a pub/sub channel.
     Message {
-        /// Whose grants apply. Empty if a node of an earlier release has sent it.
+        /// The namespace whose grants control access to the message. Empty if the sender runs an older
+        /// release.
         namespace: String,
         /// The name of the channel.
         channel: Bytes,
-        /// The message.
+        /// The message payload.
         message: Bytes,
     },
-    /// Somebody listens there, and will for some time.
+    /// Announces that the sending node has subscribers. The announcement is valid for a limited time.
     Listening,
 }
 
 impl Broadcast {
-    /// The limit for a message with its channel name. It leaves room for framing within the 4 MiB that every link accepts.
+    /// Maximum size of a message plus its channel name, in bytes. It leaves space for framing within the 4
+    /// MiB that every link accepts.
     pub const BYTES_MAX: usize = 4_000_000;
 }
 
-/// A broadcast that counts against the size of its queue until it is dropped.
+/// A queued broadcast, which counts against its queue's byte limit until it is dropped.
 #[derive(Clone)]
 pub struct Queued {
-    /// The broadcast.
+    /// The message or announcement to deliver.
     pub broadcast: Broadcast,
     _bytes: Arc<OwnedSemaphorePermit>,
 }
 
 impl Queued {
+    /// Reserves the size of `broadcast` from `byte_budget`. Returns `None` if the budget is too small.
     fn new(broadcast: Broadcast, room: &Arc<Semaphore>) -> Option<Self> {
         let bytes = match &broadcast {
             Broadcast::Message { channel, message, .. } => {
@@ -60,7 +66,7 @@ impl Queued {
     }
 }
 
-/// Messages on their way out and in.
+/// The outgoing and incoming broadcast queues, each with its byte budget.
 pub(super) struct Broadcasts {
     outgoing: mpsc::Sender<Queued>,
     outgoing_room: Arc<Semaphore>,
@@ -69,7 +75,7 @@ pub(super) struct Broadcasts {
 }
 
 impl Broadcasts {
-    /// With what [`Shared::send_broadcasts`] is to send.
+    /// Creates the queues. Also returns the receiver of the outgoing queue, for [`Shared::send_broadcasts`].
     pub(super) fn new() -> (Self, mpsc::Receiver<Queued>) {
         let (outgoing, waiting) = mpsc::channel(WAITING_MAX);
         let room = || Arc::new(Semaphore::new(WAITING_BYTES_MAX));
@@ -77,7 +83,8 @@ impl Broadcasts {
         (Self { outgoing, outgoing_room: room(), incoming, incoming_room: room() }, waiting)
     }
 
-    /// Takes what another node has sent.
+    /// Delivers a peer's broadcasts to the local subscribers. Drops those that exceed the incoming byte
+    /// budget.
     pub(super) fn take(&self, request: pb::BroadcastRequest) {
         let messages =
             request.messages.into_iter().map(|pb::ChannelMessage { channel, message, namespace }| {
@@ -85,14 +92,15 @@ impl Broadcasts {
             });
         let broadcasts = messages.chain(request.is_listening.then_some(Broadcast::Listening));
         for queued in broadcasts.filter_map(|broadcast| Queued::new(broadcast, &self.incoming_room)) {
-            // An error means that nobody reads them here.
+            // An error only means that this node has no subscribers.
             drop(self.incoming.send(queued));
         }
     }
 }
 
 impl Replication {
-    /// Tells all nodes that are linked, in order. While too much waits it is lost.
+    /// Queues a broadcast for all linked peers, which receive broadcasts in order. Drops the broadcast if the
+    /// queue is full.
     pub fn broadcast(&self, broadcast: Broadcast) {
         let Broadcasts { outgoing, outgoing_room, .. } = &self.shared.broadcasts;
         if Queued::new(broadcast, outgoing_room).is_none_or(|queued| outgoing.try_send(queued).is_err()) {
@@ -100,7 +108,7 @@ impl Replication {
         }
     }
 
-    /// Follows what other nodes tell.
+    /// Subscribes to the broadcasts that other nodes send.
     #[must_use]
     pub fn broadcasts(&self) -> broadcast::Receiver<Queued> {
         self.shared.broadcasts.incoming.subscribe()
@@ -108,7 +116,7 @@ impl Replication {
 }
 
 impl Shared {
-    /// Sends what waits until replication ends.
+    /// Sends queued broadcasts to all linked peers until replication shuts down.
     pub(super) async fn send_broadcasts(self: Arc<Self>, mut waiting: mpsc::Receiver<Queued>) {
         let mut batch = Vec::new();
         while self.stopping.run_until_cancelled(waiting.recv_many(&mut batch, BATCH_MAX)).await.is_some() {
@@ -126,13 +134,13 @@ impl Shared {
         let mut client = self.client(&node);
         let told = tokio::time::timeout(TIMEOUT, client.broadcast(request)).await;
         if !matches!(told, Ok(Ok(_))) {
-            // A node of an earlier release does not know the call.
+            // Nodes of older releases do not implement this RPC, so a failure is only logged at debug level.
             sojourn_base::debug!(%peer, "cannot deliver a broadcast message to a peer");
         }
     }
 }
 
-/// Groups broadcasts, in order, into requests that each fit a link's message size.
+/// Groups broadcasts, in order, into requests that each fit a link's message size limit.
 fn into_requests(broadcasts: impl Iterator<Item = Broadcast>) -> Vec<pb::BroadcastRequest> {
     let mut requests = Vec::new();
     let mut request = pb::BroadcastRequest::default();

@@ -1,53 +1,55 @@
-//! What an operator may set.
+//! The `[replication]` section of the node's configuration file.
 
 use serde::Deserialize;
 
-/// Settings of replication. Every limit is per peer unless it says otherwise.
+/// Replication settings. Every limit applies per peer, unless stated otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, serde::Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct ReplicationConfig {
-    /// Bytes of entries waiting for a peer or sent and not yet confirmed. A peer
-    /// that needs more is fed from the log until it has caught up.
+    /// Maximum bytes of entries that are queued for a peer, or sent and not yet acknowledged. A peer that
+    /// falls further behind catches up from the log.
     pub buffer_bytes_max: usize,
-    /// Bytes of entries sent and not yet confirmed: the flow-control window.
+    /// The flow-control window: the maximum bytes of entries that are sent and not yet acknowledged.
     pub in_flight_bytes_max: usize,
-    /// Bytes that a node of the same region has not acknowledged, beyond which local writes wait.
+    /// The backpressure threshold. Local writes wait while a peer in the same region has more unacknowledged
+    /// bytes than this.
     pub backlog_bytes_max: usize,
-    /// Bytes of one batch before compression. Must exceed the largest fragment.
+    /// Maximum size of one batch before compression, in bytes. Must exceed the largest fragment.
     pub batch_bytes_max: usize,
-    /// Entries in one batch.
+    /// Maximum number of entries in one batch.
     pub batch_entries_max: usize,
-    /// Batches to other regions are compressed from this size on, in bytes.
+    /// Minimum size at which a batch to another region is compressed, in bytes.
     pub compress_bytes_min: usize,
-    /// How often vectors are compared with a few random peers.
+    /// Interval between gossip rounds, which compare version vectors with random peers, in milliseconds.
     pub gossip_interval_ms: u64,
-    /// With how many.
+    /// Number of peers that each gossip round contacts.
     pub gossip_fanout: usize,
-    /// How long an origin's writes must have stood still at a peer before gossip
-    /// sends it what it lacks: until then they are probably on their way.
+    /// How long a peer must make no progress on an origin's writes before gossip sends it the missing
+    /// entries, in milliseconds. Until then, the entries are probably still in flight.
     pub gossip_stall_ms: u64,
-    /// How often a heartbeat is sent on each link.
+    /// Interval between heartbeats on each link, in milliseconds.
     pub heartbeat_ms: u64,
-    /// A link without any message for this many heartbeats is closed.
+    /// Number of heartbeat intervals without any message after which a link is closed.
     pub heartbeat_misses_max: u32,
-    /// How long connecting and the first answer may take.
+    /// Timeout for connecting to a peer and receiving its first message, in milliseconds.
     pub connect_timeout_ms: u64,
-    /// The first wait before dialling again.
+    /// Initial backoff before reconnecting to a peer, in milliseconds.
     pub reconnect_ms_min: u64,
-    /// The longest wait before dialling again.
+    /// Maximum backoff before reconnecting to a peer, in milliseconds.
     pub reconnect_ms_max: u64,
-    /// How long one fetch of full states may take.
+    /// Timeout for one request that fetches records from a peer, in milliseconds.
     pub fetch_timeout_ms: u64,
-    /// A transfer of a partition that makes no progress for this long is given up.
+    /// How long a partition transfer may make no progress before it is aborted, in milliseconds.
     pub transfer_stall_ms: u64,
-    /// Bytes of records in one chunk of a transfer or one answer of a fetch.
+    /// Target size of the records in one transfer chunk, in bytes. A chunk may exceed it by one record.
     pub transfer_chunk_bytes_max: usize,
-    /// Transfers that this node receives at the same time, from all peers together.
+    /// Maximum number of concurrent incoming transfers, from all peers together.
     pub transfers_max: usize,
-    /// Bytes of client calls passed on to one node and not yet answered.
+    /// Maximum bytes of forwarded client requests that are in flight to one node.
     pub forward_bytes_max: usize,
-    /// How long a node keeps a partition that others have taken over, from when all replicas hold what it
-    /// holds. Longer than `engine.sync_interval_ms` and `engine.checkpoint_interval_ms` of any node.
+    /// How long a node keeps a partition that has moved to other nodes, in milliseconds. The delay starts
+    /// once all replicas have this node's data. It must exceed `engine.sync_interval_ms` and
+    /// `engine.checkpoint_interval_ms` on every node.
     pub release_after_ms: u64,
 }
 
@@ -78,20 +80,20 @@ impl Default for ReplicationConfig {
     }
 }
 
-/// A setting that cannot work.
+/// A replication setting is outside its allowed range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("replication.{field} is {actual}; allowed: {allowed}")]
 pub struct ReplicationConfigError {
     /// The setting's name.
     pub field: &'static str,
-    /// As configured.
+    /// The configured value.
     pub actual: u64,
-    /// What would be accepted.
+    /// A description of the allowed range, such as `10 to 600000`.
     pub allowed: String,
 }
 
 impl ReplicationConfig {
-    /// Refuses settings that cannot work.
+    /// Checks that every setting is within its allowed range.
     pub fn validate(&self) -> Result<(), ReplicationConfigError> {
         let millis = [
             ("gossip_interval_ms", self.gossip_interval_ms),
@@ -116,6 +118,7 @@ impl ReplicationConfig {
         within("forward_bytes_max", self.forward_bytes_max as u64, 64 << 10, 1 << 30)?;
         within("backlog_bytes_max", self.backlog_bytes_max as u64, 4 << 10, 1 << 32)?;
         let batch = self.batch_bytes_max as u64;
+        // The window must fit one whole batch, and the buffer must fit one whole window.
         within("in_flight_bytes_max", self.in_flight_bytes_max as u64, batch, 1 << 30)?;
         within("buffer_bytes_max", self.buffer_bytes_max as u64, self.in_flight_bytes_max as u64, 1 << 32)
     }

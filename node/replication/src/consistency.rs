@@ -1,15 +1,15 @@
-//! How many replicas take part in a call before it is answered.
+//! Consistency levels, which set how many replicas take part in a request before the node responds.
 
-/// The consistency level of a call.
+/// The consistency level of a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Consistency {
-    /// One replica of the own region.
+    /// One replica in the local region.
     #[default]
     LocalOne,
-    /// A majority of the replicas in the own region.
+    /// A majority of the replicas in the local region.
     LocalQuorum,
-    /// A majority of the replicas in each region. Writes only.
+    /// A majority of the replicas in each region. Valid only for writes.
     EachQuorum,
-    /// Every replica.
+    /// Every replica in every region.
     All,
 }

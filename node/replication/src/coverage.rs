@@ -1,4 +1,4 @@
-//! How far writes have come: which regions hold them, and how old what is known of a region may be.
+//! Reports which regions have received a set of writes, and how stale this node's view of each region may be.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,30 +12,31 @@ use super::acks::{Acks, Write};
 use super::driver::{Replication, Shared};
 use super::quorum::Quorums;
 
-/// How far writes have come, by region.
+/// The replication progress of a set of writes, by region name.
 pub type Coverage = BTreeMap<String, RegionCoverage>;
 
-/// How far writes have come in one region.
+/// The replication progress of a set of writes in one region.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RegionCoverage {
-    /// Replicas that are known to hold all of them.
+    /// The number of replicas that are known to have all of the writes.
     pub holding: usize,
-    /// Replicas that serve the partition or are about to.
+    /// The number of replicas of the partition in the region, including those that rebalancing is adding.
     pub replicas: usize,
-    /// Every replica holds them.
+    /// Whether every replica in the region has all of the writes.
     pub complete: bool,
 }
 
 impl Replication {
-    /// Which regions are known to hold all that a vector names. A replica is known to if
-    /// it has confirmed the write, or has said so on a link that is open.
+    /// Returns, for each region, how many replicas are known to have all writes in `vector`. A replica counts
+    /// if it has confirmed the write, or has reported the writes on a link that is still open.
     #[must_use]
     pub fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
         let membership = self.shared.membership();
         self.shared.coverage_under(&membership, partition, vector)
     }
 
-    /// Waits until the coverage of a write is as wanted, but no longer than `timeout`; gives it as it is then.
+    /// Waits until `is_wanted` accepts the coverage of `vector`, or until `timeout` expires. Returns the
+    /// coverage at that time in both cases.
     pub async fn wait_coverage(
         &self,
         partition: Partition,
@@ -48,7 +49,7 @@ impl Replication {
             loop {
                 let learned = self.shared.learned.notified();
                 tokio::pin!(learned);
-                // Registered before the look, so that nothing learned in between is missed.
+                // Register for the notification before checking, so that no update is missed in between.
                 learned.as_mut().enable();
                 let current = membership.borrow_and_update().clone();
                 if is_wanted(&self.shared.coverage_under(&current, partition, vector)) {
@@ -60,13 +61,14 @@ impl Replication {
                 }
             }
         };
-        // Too late or not: the caller gets what there is.
+        // A timeout is not an error: the caller gets the partial coverage.
         let _ = tokio::time::timeout(timeout, enough).await;
         self.coverage(partition, vector)
     }
 
-    /// As of when this node knows all that each region's replicas of a partition held, by
-    /// its monotonic clock; none: of one of them nothing is known.
+    /// Returns, for each region, the latest monotonic time at which this node provably had every write that
+    /// the region's replicas of `partition` had. The time is `None` if one of those replicas has not reported
+    /// yet.
     #[must_use]
     pub fn fresh_as_of(&self, partition: Partition) -> BTreeMap<String, Option<Duration>> {
         let now = self.shared.env.clock.monotonic();
@@ -93,8 +95,8 @@ impl Shared {
     }
 }
 
-/// How far what a vector names has come, as far as `me` knows by confirmations and
-/// by `is_sure`.
+/// Computes, for each region, how many replicas have all writes in `vector`. A replica counts if it has
+/// confirmed the write to `me`, or if `is_known_to_hold` returns true for it.
 #[must_use]
 pub fn coverage(
     me: Origin,
@@ -118,7 +120,8 @@ pub fn coverage(
     known.collect()
 }
 
-/// The write that a vector names, if it names one write of this start of `me`.
+/// Returns the write that `vector` identifies, if the vector has exactly one dot and its origin is `me`. This
+/// node tracks confirmations only for its own writes.
 fn own_write(me: Origin, partition: Partition, vector: &VersionVector) -> Option<Write> {
     let mut dots = vector.dots.iter();
     let (origin, seq) = dots.next()?;

@@ -1,4 +1,4 @@
-//! The engine as replication sees it.
+//! Implements the traits that replication depends on for the real `Engine` and `Members`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,8 +26,8 @@ use super::replica::{
 };
 
 impl Replication {
-    /// Starts replication of an engine, which must know its replica id. The
-    /// settings must have passed [`ReplicationConfig::validate`].
+    /// Starts replication for `engine`, whose replica ID must already be set. `config` must have passed
+    /// [`ReplicationConfig::validate`].
     #[must_use]
     pub fn start(
         engine: Arc<Engine>,
@@ -47,6 +47,7 @@ impl From<EngineError> for ReplicaError {
     }
 }
 
+/// Adapts the engine's `CommitFeed` to the `Commits` trait.
 struct Feed {
     feed: CommitFeed,
     skipped: u64,
@@ -233,8 +234,11 @@ impl Replica for Engine {
 
     async fn read(&self, key: Key) -> Result<FullState, ReplicaError> {
         let partition = self.partition(&key);
+        // Read the vector before the record, so that the record contains every write that the vector
+        // includes.
         let vector = Self::vector(self, partition);
-        // What was refused or passed over here may have been all there was of the record.
+        // A rejected or skipped entry may have been the record's only write, so a missing record proves
+        // nothing.
         let may_have_missed = self.lacks_some(partition);
         let (record, is_lost) = match Self::read(self, key).await {
             Err(EngineError::Refused(StepError::Partial)) => (None, true),

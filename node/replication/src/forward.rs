@@ -1,4 +1,4 @@
-//! Passing client calls on to a node that holds the session, many on one stream.
+//! Forwards client requests to a node that stores the session. Requests to one node share a single stream.
 
 use std::time::Duration;
 
@@ -17,9 +17,10 @@ use tonic::{Response, Status, Streaming};
 use super::driver::Replication;
 use super::lane::{Batches, Method};
 
-/// Answers calls that another node has passed on. They must not be passed on again.
+/// Handles client requests that another node has forwarded. The handler must not forward them again.
 pub trait ForwardHandler: Send + Sync + 'static {
-    /// The answers to a stream of calls, in any order. `opens_sealed_ids` tells it of the node that calls.
+    /// Handles a stream of forwarded requests and returns their responses, in any order. `opens_sealed_ids`
+    /// is true if the forwarding node can decrypt encrypted session IDs.
     fn answer(
         &self,
         calls: BoxStream<'static, Result<PipelineRequest, Status>>,
@@ -27,36 +28,39 @@ pub trait ForwardHandler: Send + Sync + 'static {
     ) -> BoxStream<'static, Result<PipelineResponse, Status>>;
 }
 
-/// A call could not be passed on.
+/// An error from forwarding a request to another node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ForwardError {
-    /// There is no link to that node now. Nothing was sent: another node may be asked.
+    /// The target node is currently unreachable. The request did not run, so it is safe to retry on another
+    /// node.
     #[error("replica {0} is unreachable")]
     Unreachable(ReplicaId),
-    /// Too much is under way to that node. Nothing was sent.
+    /// Too many bytes are in flight to the target node. The request was not sent.
     #[error("too many requests are in flight to replica {0}")]
     Overloaded(ReplicaId),
-    /// The stream broke; a write may or may not have happened.
+    /// The stream broke before the response arrived. A write may or may not have been applied.
     #[error("the connection to replica {0} was lost while the request was in flight")]
     Broken(ReplicaId),
-    /// No answer in time; a write may or may not have happened.
+    /// The request timed out. A write may or may not have been applied.
     #[error("replica {replica} did not respond within {timeout_ms} ms")]
     Slow {
-        /// Who was asked.
+        /// The replica that did not respond.
         replica: ReplicaId,
-        /// How long it had.
+        /// The timeout that expired, in milliseconds.
         timeout_ms: u64,
     },
 }
 
 impl ForwardError {
-    /// The call was certainly not made, so another node may be asked even for a write.
+    /// Returns whether the request certainly did not run, so that even a write is safe to retry on another
+    /// node.
     #[must_use]
     pub fn is_unsent(&self) -> bool {
         matches!(self, Self::Unreachable(_) | Self::Overloaded(_))
     }
 }
 
+/// The `Forward` RPC, which carries the requests of gRPC clients.
 pub(super) struct ForwardMethod;
 
 impl Method for ForwardMethod {
@@ -82,20 +86,22 @@ impl Method for ForwardMethod {
 }
 
 impl Replication {
-    /// Whether a node opens session ids that are sealed for nodes, as far as is known.
+    /// Returns whether `replica` can decrypt encrypted session IDs in forwarded requests. Returns false if it
+    /// has no open link.
     #[must_use]
     pub fn opens_sealed_ids(&self, replica: ReplicaId) -> bool {
         self.shared.opens_sealed_ids(replica)
     }
 
-    /// Passes a client's call on to another node, which does not pass it on again.
+    /// Forwards a client request to node `to`, which does not forward it again.
     ///
     /// # Errors
-    /// Says whether the call may have been made; an answer that is an error of
-    /// the call itself is `Ok(Reply::Error)`.
+    /// Returns a `ForwardError`, which shows whether the request may have run. If the request itself fails on
+    /// the other node, the result is `Ok(Reply::Error)`.
     pub async fn forward(&self, to: ReplicaId, call: Call, timeout: Duration) -> Result<Reply, ForwardError> {
         let timeout_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
         let traceparent = traces::current().map_or_else(String::new, |trace| trace.to_string());
+        // The stream assigns the real request ID.
         let call = PipelineCall { id: 0, timeout_ms, call: Some(call), traceparent };
         let reply = self.shared.forwards.send(&self.shared, to, call, timeout).await?;
         self.shared.note_response(to);

@@ -1,4 +1,6 @@
-//! PURE. What a batch that went through the engine means to the core.
+//! Converts the result of applying a received batch into an event for the replication core.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeSet;
 
@@ -8,17 +10,17 @@ use super::batch::DecodedBatch;
 use super::core::Event;
 use super::replica::AppliedBatch;
 
-/// A batch on its way through the engine: what must be known of it afterwards.
+/// The metadata of a received batch, kept while the engine applies the batch's entries.
 #[derive(Debug)]
 pub struct IncomingBatch {
     entries: u64,
     relay: bool,
-    /// Entries whose origin asked for confirmation.
+    /// The entries whose origin requested a confirmation.
     asked: BTreeSet<(Partition, Origin, u64)>,
 }
 
 impl IncomingBatch {
-    /// Before the batch goes to the engine.
+    /// Captures the metadata of `batch`. Call this before the engine consumes the entries.
     #[must_use]
     pub fn new(batch: &DecodedBatch, partition_count: u32) -> Self {
         let asked = batch.entries.iter().filter(|entry| entry.ack);
@@ -28,12 +30,13 @@ impl IncomingBatch {
         Self { entries: batch.entries.len() as u64, relay: batch.relay, asked: asked.map(dot).collect() }
     }
 
-    /// After the engine has taken it: what to tell the core, and what to confirm
-    /// once it is synced.
+    /// Combines the metadata with the engine's result. Returns the event for the core, and the dots to
+    /// confirm once the log is synced.
     #[must_use]
     pub fn done(self, from: ReplicaId, link: u64, applied: AppliedBatch) -> (Event, Vec<(Partition, Dot)>) {
         let is_asked =
             |(partition, dot): &(Partition, Dot)| self.asked.contains(&(*partition, dot.origin, dot.seq));
+        // Confirm duplicates too, but not entries that the engine rejected or deferred.
         let asked = applied.present.into_iter().filter(is_asked).collect();
         let pass_on = if self.relay { applied.new } else { Vec::new() };
         (Event::EntriesApplied { from, link, taken: self.entries, pass_on }, asked)

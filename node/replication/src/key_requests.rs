@@ -1,4 +1,4 @@
-//! Carries requests about Redis keys to the node that owns their partition.
+//! Forwards requests for Redis keys to the node that owns the key's partition.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,11 +16,12 @@ use super::driver::{Replication, Shared};
 use super::forward::ForwardError;
 use super::lane::{Batches, Method};
 
-/// Runs the requests that other nodes send to the owner.
+/// Handles the Redis key requests that other nodes send to this node as a partition's owner.
 pub trait KeyHandler: Send + Sync + 'static {
     fn handle(self: Arc<Self>, request: pb::KeyRequest) -> BoxFuture<'static, pb::KeyResponse>;
 }
 
+/// The `Keys` RPC, which carries requests for Redis keys.
 pub(super) struct KeysMethod;
 
 impl Method for KeysMethod {
@@ -46,7 +47,7 @@ impl Method for KeysMethod {
 }
 
 impl Replication {
-    /// Sends a request to another node, which does not forward it again.
+    /// Sends a Redis key request to node `to`, which does not forward it again.
     pub async fn send_key_request(
         &self,
         to: ReplicaId,
@@ -56,7 +57,8 @@ impl Replication {
         self.shared.key_lanes.send(&self.shared, to, request, timeout).await
     }
 
-    /// Sets the handler of incoming requests. Replication does not keep it alive.
+    /// Sets the handler for incoming Redis key requests. Replication keeps only a weak reference to the
+    /// handler.
     pub fn set_key_handler(&self, handler: &Arc<impl KeyHandler>) {
         let handler: Arc<dyn KeyHandler> = handler.clone();
         self.shared.key_handler.get_or_init(|| Arc::downgrade(&handler));
@@ -64,15 +66,18 @@ impl Replication {
 }
 
 impl Shared {
-    /// The responses to a stream of requests. When this node stops, the stream ends after the responses to all requests
-    /// that it took, so the sender knows that the others did not run.
+    /// Handles a stream of Redis key requests, and returns the stream of responses.
+    ///
+    /// At shutdown, the response stream ends only after every accepted request has a response. The sender
+    /// therefore knows that the requests without a response did not run.
     pub(super) fn serve_keys(
         &self,
         mut messages: Streaming<pb::KeyRequests>,
     ) -> Result<BoxStream<'static, Result<pb::KeyResponses, Status>>, Status> {
         let handler = self.key_handler.get().and_then(std::sync::Weak::upgrade);
         let handler = handler.ok_or_else(|| Status::unavailable("this node is starting or shutting down"))?;
-        // The sender's `replication.forward_bytes_max` bounds what is in flight.
+        // An unbounded channel is safe, because the sender's `replication.forward_bytes_max` limits the
+        // requests in flight.
         let (responses, queue) = mpsc::unbounded_channel();
         let stopping = self.stopping.child_token();
         self.spawn("replication.keys", async move {
@@ -81,7 +86,8 @@ impl Shared {
             while is_open || !running.is_empty() {
                 tokio::select! {
                     biased;
-                    // A request runs to its end even if the sender has gone, so that it releases its locks.
+                    // A request runs to completion even if the sender has disconnected, so that it releases
+                    // its locks.
                     Some(response) = running.next() => drop(responses.send(response)),
                     () = stopping.cancelled(), if is_open => is_open = false,
                     message = messages.message(), if is_open => match message {

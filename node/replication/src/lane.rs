@@ -1,4 +1,4 @@
-//! Sends requests to another node, many on one stream, and matches the responses to them.
+//! Multiplexes requests to another node over one gRPC stream, and matches responses to requests by ID.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -19,52 +19,58 @@ use tonic::{Response, Status, Streaming};
 use super::driver::Shared;
 use super::forward::ForwardError;
 
-/// Requests in one message.
+/// Maximum number of requests or responses in one gRPC message.
 const REQUESTS_MAX: usize = 256;
-/// A message takes no further request once it has this many bytes. With one more request of the largest size it still
-/// fits the receiver's limit.
+/// The size at which no more requests are added to a gRPC message, in bytes. Even if the last request has the
+/// maximum size, the message still fits the receiver's limit.
 pub const MESSAGE_BYTES: usize = 256 << 10;
 
-/// One of the streaming methods between nodes.
+/// A bidirectional streaming RPC between nodes that carries batches of requests and responses.
 pub(super) trait Method: Send + Sync + 'static {
     type Request: prost::Message + 'static;
     type Response: Send + 'static;
     type Responses: Send + 'static;
 
     fn set_id(request: &mut Self::Request, id: u64);
+    /// Splits a message into its responses, each paired with its request ID.
     fn split(responses: Self::Responses) -> impl Iterator<Item = (u64, Self::Response)>;
+    /// Starts the RPC, which sends the requests from `queue`.
     fn open(
         client: ReplicationServiceClient<Channel>,
         queue: mpsc::UnboundedReceiver<Self::Request>,
     ) -> BoxFuture<'static, Result<Response<Streaming<Self::Responses>>, Status>>;
 }
 
-/// The streams of one method to other nodes, opened on first use.
+/// One request stream per peer for the RPC `M`. Each stream is opened on first use.
 pub(super) struct Lanes<M: Method>(Arc<Mutex<BTreeMap<ReplicaId, Arc<Lane<M>>>>>);
 
+/// An open stream of requests to one peer.
 struct Lane<M: Method> {
-    /// Bounded by `room`.
+    /// The queue of requests to send. `byte_budget` limits its size.
     requests: mpsc::UnboundedSender<M::Request>,
     waiting: Mutex<Waiting<M::Response>>,
     room: Arc<Semaphore>,
     closed: CancellationToken,
 }
 
+/// The requests on one stream that are waiting for a response.
 struct Waiting<R> {
     last_id: u64,
     responses: BTreeMap<u64, oneshot::Sender<R>>,
     end: Option<LaneEnd>,
 }
 
+/// How a request stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LaneEnd {
-    /// By the peer, which had responded to every request that it took.
+    /// The peer closed the stream after responding to every request that it accepted.
     InOrder,
-    /// Any other way: a request without a response may have run.
+    /// The stream ended in any other way, so a request without a response may have run.
     Broken,
 }
 
-/// Stops waiting for a response when the caller does.
+/// A guard for an in-flight request. Dropping it unregisters the waiter, and probes the peer if no response
+/// has arrived.
 struct Pending<'a, M: Method> {
     shared: &'a Arc<Shared>,
     to: ReplicaId,
@@ -76,7 +82,8 @@ struct Pending<'a, M: Method> {
 impl<M: Method> Drop for Pending<'_, M> {
     fn drop(&mut self) {
         let is_unanswered = self.lane.waiting.lock().responses.remove(&self.id).is_some();
-        // The link has a connection of its own, so it may be up while this one is dead.
+        // The replication link may use a different connection, so it can be up while this stream's connection
+        // is dead.
         if is_unanswered {
             self.shared.probe(self.to, self.shared.env.clock.monotonic());
         }
@@ -102,6 +109,7 @@ impl<M: Method> Lanes<M> {
             return Err(ForwardError::Unreachable(to));
         }
         let lane = self.lane(shared, to)?;
+        // Cap the cost, so that a request larger than the whole budget can still be sent on an idle stream.
         let bytes = prost::Message::encoded_len(&request).min(shared.config.forward_bytes_max);
         let room = lane.room.clone().try_acquire_many_owned(u32::try_from(bytes).unwrap_or(u32::MAX));
         let room = room.map_err(|_| ForwardError::Overloaded(to))?;
@@ -112,6 +120,8 @@ impl<M: Method> Lanes<M> {
         lane.requests.send(request).map_err(|_| ForwardError::Unreachable(to))?;
         match tokio::time::timeout(timeout, response).await {
             Ok(Ok(response)) => Ok(response),
+            // After a graceful end, a request without a response did not run, so the caller may retry it
+            // elsewhere.
             Ok(Err(_)) if lane.waiting.lock().end == Some(LaneEnd::InOrder) => {
                 Err(ForwardError::Unreachable(to))
             }
@@ -123,7 +133,7 @@ impl<M: Method> Lanes<M> {
         }
     }
 
-    /// Ends the stream to a peer, so that the next request opens another.
+    /// Closes the stream to peer `to`, so that the next request opens a new stream.
     pub(super) fn close(&self, to: ReplicaId) {
         self.0.lock().get(&to).inspect(|lane| lane.closed.cancel());
     }
@@ -152,8 +162,9 @@ impl<M: Method> Lanes<M> {
             });
             lanes.lock().remove(&to);
             let mut waiting = running.waiting.lock();
+            // Set the end before dropping the senders, because a woken waiter reads it to choose its error.
             waiting.end = Some(end);
-            // The dropped senders tell the waiters that the stream has ended.
+            // Dropping the senders wakes the waiters, which then see that the stream has ended.
             waiting.responses.clear();
         });
         Ok(lane)
@@ -161,7 +172,7 @@ impl<M: Method> Lanes<M> {
 }
 
 impl<R> Waiting<R> {
-    /// The ID under which a response is awaited. `None` once the stream has ended.
+    /// Registers a waiter and returns its new request ID. Returns `None` if the stream has ended.
     fn add(&mut self, response: oneshot::Sender<R>) -> Option<u64> {
         if self.end.is_some() {
             return None;
@@ -173,6 +184,7 @@ impl<R> Waiting<R> {
 }
 
 impl<M: Method> Lane<M> {
+    /// Opens the stream, and passes each response to its waiter until the stream ends.
     async fn run(
         &self,
         client: ReplicationServiceClient<Channel>,
@@ -183,18 +195,19 @@ impl<M: Method> Lane<M> {
             let mut waiting = self.waiting.lock();
             for (id, response) in M::split(responses) {
                 if let Some(waiter) = waiting.responses.remove(&id) {
-                    // An error means that the caller has just stopped waiting.
+                    // An error only means that the caller has just stopped waiting.
                     let _ = waiter.send(response);
                 }
             }
         }
-        // A connection that breaks can look like an end, but has no trailers.
+        // A broken connection can look like the end of the stream, but only a graceful end has trailers.
         let is_in_order = messages.trailers().await?.is_some();
         Ok(if is_in_order { LaneEnd::InOrder } else { LaneEnd::Broken })
     }
 }
 
-/// The items of a queue as messages. Whatever has piled up shares one.
+/// A stream that packs the items of a queue into gRPC messages. Items that are already queued share one
+/// message.
 pub(super) struct Batches<T, M> {
     pub(super) queue: mpsc::UnboundedReceiver<T>,
     pub(super) message: fn(Vec<T>) -> M,

@@ -1,4 +1,4 @@
-//! Sessions that lay idle: all their replicas are asked before they lapse.
+//! Expires idle sessions, after checking that all of their replicas agree that they are idle.
 
 use std::future::Future;
 use std::time::Duration;
@@ -10,17 +10,18 @@ use super::Consistency;
 use super::fetch::{Fetched, KEYS_MAX, by_partition, gather};
 use super::replica::Replica;
 
-/// Whether this node is the one that asks: the first of the replicas, so that not all do. As
-/// each must answer, nothing is gained by another one while the first is away.
+/// Returns whether this node expires the idle sessions of `partition`. Only the replica with the lowest ID
+/// does, which avoids duplicate work. A failover would not help, because every replica must respond.
 fn asks(membership: &Membership, me: ReplicaId, partition: Partition) -> bool {
     let replicas = membership.layout.write_replicas(partition);
     replicas.and_then(|replicas| replicas.values().flatten().min()) == Some(&me)
 }
 
-/// Ends those of the sessions that lay idle by what every replica holds of them, where this
-/// node is the one that asks; none of a partition if one of its replicas does not answer
-/// within `timeout`. `fetch_heads` gives what a replica holds of the keys and the newest
-/// layout that it knows. Says how many have ended.
+/// Expires the sessions in `keys` that are idle on every replica, and returns how many it expired.
+///
+/// Skips partitions in which this node is not the replica with the lowest ID. Also skips a batch of keys if
+/// any replica does not respond within `timeout`. `fetch_heads` returns a replica's newest layout version,
+/// and its records for the keys without their content.
 pub async fn lapse_idle<Answer: Future<Output = Option<(u64, Vec<Fetched>)>>>(
     engine: &dyn Replica,
     membership: &MembershipWatch,
@@ -33,6 +34,7 @@ pub async fn lapse_idle<Answer: Future<Output = Option<(u64, Vec<Fetched>)>>>(
     let by_partition = by_partition(membership, keys);
     for (partition, keys) in &by_partition {
         for keys in keys.chunks(KEYS_MAX) {
+            // Check before every batch, because the layout may change during the fetches.
             if !asks(&membership.borrow(), me, *partition) {
                 break;
             }
@@ -57,7 +59,8 @@ pub async fn lapse_idle<Answer: Future<Output = Option<(u64, Vec<Fetched>)>>>(
     ended
 }
 
-/// Each replica has answered for all keys in order.
+/// Expires each session in `keys` that is idle according to `heads`, and returns how many it expired. `heads`
+/// contains one response after another, each with one item per key in the order of `keys`.
 async fn lapse_by(engine: &dyn Replica, partition: Partition, keys: &[Key], heads: &[Fetched]) -> usize {
     let mut ended = 0;
     for (index, key) in keys.iter().enumerate() {

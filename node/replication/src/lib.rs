@@ -1,10 +1,13 @@
-//! How writes travel between nodes: push, gossip, transfer, and fetch.
+//! Replicates writes between nodes through push, gossip, partition transfers and record fetches.
 //!
-//! [`core`] is pure and decides what goes to whom; [`driver`] owns the streams.
-//! An entry takes the first of these ways that works, each slower than the one
-//! before: pushed at once from memory; read from the log for a peer that fell
-//! behind; transferred as full states when the log no longer reaches back. All
-//! of them end in the engine's merge, so none needs order or exactly-once.
+//! [`core`] is pure and decides what to send to which peer. [`driver`] owns the network streams. A write
+//! reaches a peer by the first of these paths that works, each slower than the one before:
+//!
+//! 1. It is pushed immediately from memory.
+//! 2. It is read from the log, if the peer has fallen behind.
+//! 3. Its whole record is transferred, if the log no longer contains the write.
+//!
+//! All paths end in the engine's CRDT merge, so none of them needs ordered or exactly-once delivery.
 
 mod acks;
 pub mod batch;

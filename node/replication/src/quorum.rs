@@ -1,5 +1,7 @@
-//! PURE. How many replicas a call needs, counted among those that serve and,
-//! during a change of the layout, also among those that will.
+//! Computes how many replicas a request needs. During rebalancing, a request needs a joint quorum: one among
+//! the current replicas and one among the next.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +11,7 @@ use sojourn_model::session::{Partition, ReplicaId};
 
 use super::Consistency;
 
-/// How many replicas of each region a level asks for.
+/// Returns how many replicas `level` requires in each region, for a request that is handled in `region`.
 #[must_use]
 pub fn needed(level: Consistency, region: &str, replicas: &RegionReplicas) -> BTreeMap<String, usize> {
     let of = |name: &String, replicas: &Vec<ReplicaId>| {
@@ -36,29 +38,31 @@ pub fn needed(level: Consistency, region: &str, replicas: &RegionReplicas) -> BT
     regions.map(|(name, replicas)| (name.clone(), of(name, replicas))).collect()
 }
 
-/// What one call needs under one layout.
+/// The quorums that one request must reach under a given layout.
 #[derive(Clone, Debug)]
 pub(super) struct Quorums {
-    /// The newest layout that is known. Replicas that know a newer one do not
-    /// count: they may have given their sync points before this call.
+    /// The newest layout version that this node knows. Replicas that know a newer layout do not count,
+    /// because they may have sent their sync points to the new replicas before this request.
     layout_version: u64,
-    /// Each of them must be satisfied.
+    /// The current replica set and, during rebalancing, the next one, each with its required count per
+    /// region. A request must satisfy all of them.
     sets: Vec<(RegionReplicas, BTreeMap<String, usize>)>,
-    /// All that may be counted.
+    /// All replicas that can count toward a quorum.
     replicas: RegionReplicas,
 }
 
-/// How far a call has come.
+/// A request's progress toward its quorums.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tally {
-    /// How many replicas count, by region.
+    /// The number of replicas that count toward the quorums, by region.
     pub(super) reached: BTreeMap<String, usize>,
-    /// How many more are needed, by region; only regions that lack some.
+    /// The number of replicas that are still needed, by region. Regions with enough replicas are omitted.
     pub(super) missing: BTreeMap<String, usize>,
 }
 
 impl Quorums {
-    /// What a level asks for at `me`; none if there is no such partition.
+    /// Computes the quorums for a request at `level` on node `me`. Returns `None` if the partition does not
+    /// exist.
     pub(super) fn new(
         level: Consistency,
         me: ReplicaId,
@@ -67,7 +71,7 @@ impl Quorums {
     ) -> Option<Self> {
         let layout = &membership.layout;
         let region = membership.nodes.get(&me).map_or("", |node| node.region.as_str());
-        // One replica is one that serves: those that will are not asked.
+        // `LocalOne` needs only a replica that serves now, so it ignores the next layout.
         let one = level == Consistency::LocalOne;
         let sets = layout.quorum_sets(partition).take(if one { 1 } else { 2 });
         let sets = sets.map(|set| (set.clone(), needed(level, region, set))).collect();
@@ -75,7 +79,7 @@ impl Quorums {
         Some(Self { layout_version: layout.newest_version(), sets, replicas })
     }
 
-    /// The replicas of those regions of which some are needed.
+    /// Returns the replicas in the regions from which at least one replica is required.
     pub(super) fn candidates(&self) -> impl Iterator<Item = ReplicaId> {
         let needs = |region: &String| {
             self.sets.iter().any(|(_, needed)| needed.get(region).is_some_and(|count| *count > 0))
@@ -83,8 +87,8 @@ impl Quorums {
         self.replicas.iter().filter(move |(region, _)| needs(region)).flat_map(|(_, ids)| ids).copied()
     }
 
-    /// Counts the replicas that have what is asked for and know this layout at
-    /// most; `known` is the newest layout a replica is known to know.
+    /// Counts the replicas for which `has_responded` returns true. Excludes a replica if `layout_version_of`
+    /// reports a newer layout than the one that these quorums are based on.
     pub(super) fn tally(&self, has: impl Fn(ReplicaId) -> bool, known: impl Fn(ReplicaId) -> u64) -> Tally {
         let counts = |replica: &&ReplicaId| has(**replica) && known(**replica) <= self.layout_version;
         let mut tally = Tally::default();
@@ -100,6 +104,7 @@ impl Quorums {
                 let reached = there.filter(counts).count();
                 if *needed > reached {
                     let missing = tally.missing.entry(region.clone()).or_default();
+                    // One replica can count in both sets, so report the larger shortfall instead of the sum.
                     *missing = (*missing).max(needed - reached);
                 }
             }
@@ -126,7 +131,7 @@ pub(super) mod tests {
         Layout { version, partition_count: 1, replicas_per_region: 3, partitions, next: None }
     }
 
-    /// A cluster of which replica 1 knows itself alone, and the layout.
+    /// Returns a membership with `layout` in which replica 1 is the only node.
     pub(crate) fn membership_of(layout: Layout) -> Membership {
         let me = Node {
             replica: ReplicaId(1),

@@ -1,4 +1,4 @@
-//! Calls that need other replicas end early when too few of them can be reached.
+//! Makes requests that need other replicas fail fast when too few of those replicas are reachable.
 
 use std::future::Future;
 use std::time::Duration;
@@ -12,17 +12,16 @@ use super::driver::{Replication, Shared};
 use super::fetch::{Fetched, Wanted};
 use super::quorum::Quorums;
 
-/// How long one silent node may hold up a caller, beyond the expected round trip.
+/// The longest time that an unresponsive node may delay a request, in addition to the expected round trip.
 pub(super) const SILENCE_MAX: Duration = Duration::from_millis(300);
 
 impl Replication {
-    /// Waits until as many replicas have this node's write on their disks as the
-    /// level asks for, this node counting as one of them; the write must have
-    /// been made with its `ack` flag set.
+    /// Waits until enough replicas have synced a write of this node to satisfy the consistency `level`. This
+    /// node counts as one of the replicas. The write must have its `ack` flag set.
     ///
     /// # Errors
-    /// Too few confirmed within `timeout`, or too few are linked to this node to do so; the write keeps
-    /// spreading.
+    /// Returns `AckShortfall` if too few replicas confirm within `timeout`, or if too few have an open link
+    /// to this node. The write continues to replicate.
     pub async fn wait_acks(
         &self,
         partition: Partition,
@@ -35,18 +34,19 @@ impl Replication {
         wait_acks(&shared.acks, &shared.membership, write, level, timeout, || shared.connected()).await
     }
 
-    /// How long a call that is passed on to a replica may be without an answer before that is suspicious.
+    /// Returns how long a forwarded request may go without a response before `replica` is suspected to be
+    /// down.
     #[must_use]
     pub fn patience(&self, replica: ReplicaId) -> Duration {
         self.shared.state.lock().core.round_trip(replica) + SILENCE_MAX
     }
 }
 
-/// Waits until as many replicas have confirmed a write of this node as a level asks for. `linked` gives the
-/// replicas that have a link to this node.
+/// Waits until enough replicas have confirmed a write of this node to satisfy the consistency `level`.
+/// `linked` returns the replicas that have an open link to this node.
 ///
 /// # Errors
-/// Too few confirmed within `timeout`, or too few are linked to do so.
+/// Returns `AckShortfall` if too few replicas confirm within `timeout`, or if too few have an open link.
 pub async fn wait_acks(
     acks: &Acks,
     membership: &MembershipWatch,
@@ -56,10 +56,11 @@ pub async fn wait_acks(
     linked: impl Fn() -> Vec<ReplicaId>,
 ) -> Result<(), AckShortfall> {
     let wait = |timeout| acks.wait_level(partition, dot, level, membership.clone(), timeout);
-    // A replica confirms on its link alone.
+    // A replica sends confirmations only over its link to this node, so it cannot confirm without one.
     let out_of_reach = async {
         loop {
-            // First of all: a link that has just broken is often back within this time.
+            // Sleep before the first check, because a link that has just broken often reconnects within this
+            // time.
             tokio::time::sleep(SILENCE_MAX).await;
             let linked = linked();
             let quorums = Quorums::new(level, dot.origin.replica, &membership.borrow(), partition);
@@ -73,11 +74,13 @@ pub async fn wait_acks(
     tokio::select! {
         biased;
         outcome = wait(timeout) => outcome,
+        // A wait with a zero timeout counts the confirmations once more and builds the shortfall.
         () = out_of_reach => wait(Duration::ZERO).await,
     }
 }
 
-/// What a replica answers. One without a link to this node is asked, too, but not waited for: it may be gone.
+/// Awaits a replica's `response`, with a short timeout if the replica has no open link to this node and may
+/// be down. Returns `None` if the timeout expires.
 pub async fn unless_silent<T>(is_linked: bool, answer: impl Future<Output = Option<T>>) -> Option<T> {
     if is_linked {
         return answer.await;
@@ -86,7 +89,8 @@ pub async fn unless_silent<T>(is_linked: bool, answer: impl Future<Output = Opti
 }
 
 impl Shared {
-    /// The state of a record from a replica, and the newest layout that the replica knows.
+    /// Fetches one record from `replica`. Returns the replica's newest layout version and the record, or
+    /// `None` if the fetch fails.
     pub(super) async fn fetch_state(&self, replica: ReplicaId, key: Key) -> Option<(u64, Vec<Fetched>)> {
         let keys = [key];
         let fetched = async { self.fetch_from(replica, &keys, Wanted::State).await.ok() };

@@ -1,5 +1,6 @@
-//! This node's view of its region: who owns each partition, whether its own replicas may be read, and the wait that
-//! precedes the acknowledgment of a write. The rules are in `core/lease`.
+//! This node's view of its region for Redis commands: who owns each partition, and whether the local replicas
+//! may be read. Also implements the wait that precedes the acknowledgment of a write. The rules are in
+//! `core/lease`.
 
 use std::time::Duration;
 
@@ -13,17 +14,17 @@ use tokio::sync::futures::Notified;
 use super::core::{Event, LeaseState, Topology};
 use super::driver::Replication;
 
-/// Renewal is requested again this long before it would stop.
+/// A request extends lease renewal if the renewal would otherwise stop within this time.
 const WANT_AHEAD: Duration = Duration::from_secs(1);
 
-/// The node that runs the writes of a partition in this region.
+/// The node that commits a partition's Redis writes in this region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Owner {
     Here,
     Peer(ReplicaId),
-    /// A node of the last release, which only knows session requests.
+    /// A node that runs the previous release, which supports only session requests.
     Outdated(ReplicaId),
-    /// No replica in this region claims the partition now.
+    /// No replica in this region currently claims the partition.
     Nobody,
 }
 
@@ -33,7 +34,7 @@ struct Route {
     is_served_here: bool,
 }
 
-/// A snapshot of the leases and owners.
+/// A snapshot of this node's leases and of each partition's owner in the region.
 #[derive(Debug, Default)]
 pub struct RegionView {
     leases: LeaseState,
@@ -47,31 +48,33 @@ impl RegionView {
         self.routes.get(usize::from(partition.0)).map_or(Owner::Nobody, |route| route.owner)
     }
 
-    /// Whether this node's replica has every acknowledged write of the partition at `now`.
+    /// Returns whether this node's replica of `partition` is guaranteed to have every acknowledged write at
+    /// `now`.
     #[inline]
     pub fn may_read(&self, partition: Partition, now: Duration) -> bool {
-        // An outdated owner acknowledges writes without waiting for this node.
+        // An owner that runs the previous release acknowledges writes without waiting for this node.
         let is_current = |route: &Route| route.is_served_here && !matches!(route.owner, Owner::Outdated(_));
         (now < self.leases.read_until || sojourn_model::injected_bug!(ReadWithoutLease))
             && self.routes.get(usize::from(partition.0)).is_some_and(is_current)
     }
 
-    /// Whether this node is the only one of its region that writes the partition at `now`.
+    /// Returns whether this node is the only writer of `partition` in its region at `now`.
     pub fn may_write(&self, partition: Partition, now: Duration) -> bool {
         now < self.leases.write_until && self.owner(partition) == Owner::Here
     }
 
-    /// Until when no other node can have taken over this node's partitions.
+    /// Returns the monotonic time before which no other node can take over this node's partitions.
     pub fn write_until(&self) -> Duration {
         self.leases.write_until
     }
 
-    /// Whether a node of this region is still believed to run writes.
+    /// Returns whether `replica` still claims ownership of partitions in this region, as far as this node
+    /// knows.
     pub fn is_claimant(&self, replica: ReplicaId) -> bool {
         self.leases.claimants.contains(&replica)
     }
 
-    /// Whether any node of this region runs writes.
+    /// Returns whether any node in this region accepts Redis writes.
     pub fn has_owners(&self) -> bool {
         !self.leases.claimants.is_empty() || !self.leases.outdated.is_empty()
     }
@@ -80,29 +83,35 @@ impl RegionView {
         self.has_other_regions
     }
 
-    /// Whether a key that this region's owner does not have can exist at a node that it has not heard from.
+    /// Returns whether a key that this region's owner does not have may exist on another node. That is
+    /// possible if there are other regions, or if a neighbor has no ownership claim.
     pub fn may_miss_keys(&self) -> bool {
         self.has_other_regions || !self.is_complete
     }
 }
 
-/// Shared between the driver, which updates the view, and the request service.
+/// The region view and its notifications. The driver updates the view, and the request service reads it.
 #[derive(Default)]
 pub(super) struct Region {
-    /// Writers hold the read lock while they apply a write, so a change of owner waits for them.
+    /// The current leases and owners. Writers hold the read lock while they apply a write, so a change of
+    /// owner waits for them.
     view: RwLock<RegionView>,
     changed: Notify,
-    /// A neighbor may have confirmed writes.
+    /// Notified when a neighbor may have acknowledged writes.
     pub(super) confirmed: Notify,
-    /// Somebody waits for a write to reach the neighbors.
+    /// Notified when a request waits for a write to reach the neighbors, so that the write is pushed without
+    /// delay.
     pub(super) push_wanted: Notify,
-    /// The core wants its next tick sooner than planned.
+    /// Notified when the core needs its next tick sooner than scheduled.
     pub(super) tick_wanted: Notify,
 }
 
 impl Region {
-    /// Called under the lock of the core, after each event that can change the leases.
+    /// Updates the view and wakes its waiters. Must be called with the core locked, after each event that can
+    /// change the leases.
     pub(super) fn publish(&self, leases: LeaseState, topology: &Topology, is_new_topology: bool) {
+        // Most events change nothing. Check under the read lock first, because the write lock blocks all
+        // requests.
         if !is_new_topology && self.view.read().leases == leases {
             return;
         }
@@ -122,6 +131,8 @@ impl Region {
     }
 }
 
+/// Returns the route of every partition. Its owner is its first replica in the region that claims ownership
+/// or runs the previous release.
 fn routes(leases: &LeaseState, layout: &Layout, topology: &Topology) -> Vec<Route> {
     let me = topology.me().replica;
     let owner = |replica: &ReplicaId| match leases.claimants.contains(replica) {
@@ -140,19 +151,22 @@ fn routes(leases: &LeaseState, layout: &Layout, topology: &Topology) -> Vec<Rout
 }
 
 impl Replication {
-    /// Tells replication whether this node serves requests, and so may own partitions.
+    /// Sets whether this node serves requests. Only a node that serves requests may own partitions.
     pub fn set_serving(&self, is_serving: bool) {
         self.shared.handle(Event::Serving(is_serving));
     }
 
-    /// The view at `now`. Keeps the leases renewed for a few seconds. The guard must not be held across a wait, nor while
-    /// anything else of replication is called.
+    /// Returns the current region view, and keeps the leases renewed for a few more seconds.
+    ///
+    /// Do not hold the guard across an await, or while calling any other method of `Replication`.
     pub fn region(&self, now: Duration) -> RwLockReadGuard<'_, RegionView> {
         let region = &self.shared.region;
         let view = region.view.read();
         if now + WANT_AHEAD < view.leases.wanted_until {
             return view;
         }
+        // Release the read lock first, because handling the event takes the write lock to publish the new
+        // view.
         drop(view);
         self.shared.handle(Event::LeasesWanted);
         region.view.read()
@@ -162,25 +176,27 @@ impl Replication {
         self.shared.is_linked(peer)
     }
 
-    /// Another replica's record of a key; empty if it has none. `None` if it does not respond, or has only a part.
+    /// Fetches the record for `key` from another replica. Returns empty bytes if the replica has no such
+    /// record. Returns `None` if the replica does not respond, or has only a partial record.
     pub async fn fetch_record(&self, replica: ReplicaId, key: Key) -> Option<Bytes> {
         let fetched = self.shared.fetch_state(replica, key).await?.1.pop()?;
         fetched.state.or_else(|| (!fetched.held_in_part).then(Bytes::new))
     }
 
-    /// Completes at the next change of the view after this call.
+    /// Returns a future that completes the next time the region view changes.
     pub fn region_changed(&self) -> Notified<'_> {
         self.shared.region.changed.notified()
     }
 
-    /// Waits until no replica in this region can be read without these writes of this node. Returns whether each is in the
-    /// memory of another replica.
+    /// Waits until no replica in this region can serve a read that misses these local `writes`. Returns
+    /// whether another replica has each of the writes in memory.
     pub async fn wait_for_region(&self, writes: &[(Partition, u64)]) -> bool {
         let shared = &self.shared;
         let written_at = shared.env.clock.monotonic();
         let mut left = writes;
         let mut is_replicated = true;
         loop {
+            // Create the notification before checking, so that no acknowledgment is missed in between.
             let confirmed = shared.region.confirmed.notified();
             let now = shared.env.clock.monotonic();
             let until = {
@@ -196,7 +212,7 @@ impl Replication {
                 }
             };
             shared.region.push_wanted.notify_one();
-            // Either way the core decides again.
+            // The next iteration checks again, whether an acknowledgment arrived or the wait timed out.
             let _ = tokio::time::timeout(until - now, confirmed).await;
         }
     }

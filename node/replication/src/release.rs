@@ -1,8 +1,9 @@
-//! The last look before a node releases partitions: does a replica hold every record as this node does?
+//! The final check before a node deletes partitions that have moved: another replica must have all data in
+//! every local record.
 //!
-//! Version vectors say that all entries have come. They do not say what records hold beyond them: a read of
-//! several replicas or a transfer brings states whose entries may have been lost with their writer. So each
-//! record is compared with a replica's, a bounded number at a time.
+//! Version vectors only prove that all log entries have arrived. A record can contain more than that, because
+//! a quorum read or a transfer copies states whose entries may have been lost with their writer. Each record
+//! is therefore compared with the other replica's copy, in batches of limited size.
 
 use std::future::Future;
 
@@ -15,11 +16,11 @@ use super::core::Contained;
 use super::fetch::{Fetched, nearest_first};
 use super::replica::Replica;
 
-/// Records compared at a time.
+/// Maximum number of records compared in one batch.
 const RECORDS_MAX: usize = 64;
 
-/// For each partition whether the nearest replica holds all that `me` does. `fetch_from`
-/// gives what a replica holds, none if it does not answer.
+/// Checks, for each partition, whether the nearest other replica has all data that `me` has. `fetch_from`
+/// returns a replica's layout version and records, or `None` if the replica does not respond.
 pub async fn compare_records<Answer: Future<Output = Option<(u64, Vec<Fetched>)>>>(
     replica: &dyn Replica,
     membership: &MembershipWatch,
@@ -51,7 +52,9 @@ async fn compare<Answer: Future<Output = Option<(u64, Vec<Fetched>)>>>(
         let Ok(page) = replica.scan(partition, after, RECORDS_MAX).await else { return Contained::Unknown };
         let Some((last, _)) = page.last() else { return Contained::Whole };
         after = Some(*last);
-        // What is equal needs no second question; an answer leaves out states for which it has no room.
+        // A response omits the states that exceed its size limit, so a mismatch in a batch is not conclusive.
+        // Split the mismatches in half and fetch them again. A mismatch counts only when its record was
+        // fetched by itself.
         let mut asked = vec![page];
         while let Some(records) = asked.pop() {
             let keys = records.iter().map(|(key, _)| *key).collect();
@@ -71,8 +74,10 @@ async fn compare<Answer: Future<Output = Option<(u64, Vec<Fetched>)>>>(
     }
 }
 
-/// Whether another replica's answer holds all that a record does. A replica that has had all of it
-/// and holds nothing has dropped it, which replicas do only with what is over.
+/// Returns whether the `remote` record contains all data of the `local` record.
+///
+/// A missing remote record also counts if the replica has received all of `local_writes`. In that case the
+/// replica has deleted the record, and replicas delete only records that have ended.
 fn is_in(mine: &Bytes, theirs: &Fetched, held: &VersionVector) -> bool {
     let Some(state) = &theirs.state else {
         return !theirs.held_in_part && covers(&theirs.vector, held);
@@ -84,6 +89,7 @@ fn is_in(mine: &Bytes, theirs: &Fetched, held: &VersionVector) -> bool {
     let (Ok(mine), Ok(mut merged)) = (Session::decode(mine, &limits), Session::decode(state, &limits)) else {
         return false;
     };
+    // The remote state contains the local one exactly if merging the local state changes nothing.
     merged.merge(mine);
     merged.encode() == *state
 }

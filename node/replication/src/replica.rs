@@ -1,4 +1,4 @@
-//! What replication needs of the node's engine.
+//! The traits through which replication uses the node's engine and membership.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,127 +10,139 @@ use sojourn_storage::engine::{ClockVerdict, Covered, DiskMark, Gap, LogEntry, Lo
 
 use super::core::{ClockBounds, Held};
 
-/// The engine could not do it, for example because its disk failed.
+/// An engine operation failed, for example because of a disk failure.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ReplicaError(pub String);
 
-/// Entries that went through the engine.
+/// The result of applying a batch of replicated entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppliedBatch {
-    /// Those that are held now, new or not. Others were refused or are held back.
+    /// The dots of the entries that the engine now has, including duplicates. Rejected and deferred entries
+    /// are omitted.
     pub present: Vec<(Partition, Dot)>,
-    /// Those that were not held before, in order.
+    /// The entries that the engine did not have before, in order.
     pub new: Vec<Arc<LogEntry>>,
 }
 
-/// A record as a replica holds it.
+/// A replica's copy of one record, with version vectors that describe which writes it contains.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FullState {
-    /// Encoded; none if it is not held or only in part.
+    /// The encoded record. `None` if the replica has no record, or only a partial one.
     pub state: Option<Bytes>,
-    /// The partition's vector from before the read: the state has all that it names.
+    /// The partition's version vector from before the read. The state contains every write to the record that
+    /// this vector includes.
     pub vector: VersionVector,
-    /// The highest writes that may be in the state.
+    /// An upper bound on the writes that the state may contain.
     pub seen: VersionVector,
-    /// There is no state, but a part of the record, the mark of one that was lost, or entries that
-    /// the vector names and that are not held, of whatever record.
+    /// Whether the record may exist even though `state` is `None`. True if the replica has a partial record,
+    /// has lost the record, or has rejected or skipped any entry of the partition.
     pub held_in_part: bool,
 }
 
-/// New writes of this node.
+/// A batch of newly committed local writes.
 #[derive(Debug)]
 pub struct NewEntries {
-    /// In the order committed within each partition.
+    /// The log entries, in commit order within each partition.
     pub entries: Vec<Arc<LogEntry>>,
-    /// Some before these were skipped, because the reader was too slow.
+    /// Whether earlier entries were skipped because the reader was too slow.
     pub skipped: bool,
 }
 
-/// Follows the writes of this node.
+/// A subscription to the writes that this node commits.
 #[async_trait]
 pub trait Commits: Send {
-    /// What was written since the last call; waits for something.
+    /// Returns the writes committed since the last call. Waits if there are none.
     async fn next(&mut self) -> NewEntries;
 
-    /// Waits for a write that other replicas are to confirm; may also return without one.
+    /// Waits for a write that needs confirmations from other replicas. May also return spuriously.
     async fn urgent(&mut self);
 }
 
-/// Follows the keys of records about which other replicas must be asked.
+/// A subscription to the keys of records that must be checked with other replicas, such as partial records or
+/// idle sessions.
 #[async_trait]
 pub trait KeysToAsk: Send {
-    /// Some keys, each at least once; waits for one.
+    /// Waits for keys and returns the next batch. Each key is returned at least once.
     async fn next(&mut self) -> Vec<Key>;
 }
 
-/// This node's copy of the sessions.
+/// This node's local copy of the data, as replication uses it. The engine implements this trait.
 #[async_trait]
 pub trait Replica: Held + Send + Sync + 'static {
-    /// This node and its start.
+    /// Returns this node's origin: its replica ID and current incarnation.
     fn origin(&self) -> Origin;
 
-    /// Goes on without the entries of a gap, which no node holds any more.
+    /// Skips the missing entries of `gap`, which no node has anymore, so that the version vector can advance.
     fn pass_over(&self, gap: Gap);
 
-    /// Forgets partitions that other nodes hold, at once; the disk is cleared of them later.
+    /// Drops partitions that have moved to other nodes. They leave memory immediately, and are deleted from
+    /// disk later.
     fn release(&self, partitions: Vec<Partition>);
 
-    /// How far wall clocks may differ, and what the own one must have reached.
+    /// Returns the maximum allowed clock skew, and the minimum time that this node's wall clock must show.
     fn clock_bounds(&self) -> ClockBounds;
 
-    /// Takes note of what the other nodes' clocks say about this one's.
+    /// Records the result of comparing this node's clock with its peers' clocks.
     fn set_clock(&self, verdict: ClockVerdict);
 
-    /// The writes of this node from now on.
+    /// Subscribes to the writes that this node commits from now on.
     fn commits(&self) -> Box<dyn Commits>;
 
-    /// Keys whose full state must be fetched.
+    /// Subscribes to the keys of partial records, whose full state must be fetched from other replicas.
     fn partial_keys(&self) -> Box<dyn KeysToAsk>;
 
-    /// Keys of sessions that look as if they had lain idle for too long.
+    /// Subscribes to the keys of sessions that appear to have exceeded their idle timeout.
     fn idle_keys(&self) -> Box<dyn KeysToAsk>;
 
-    /// A record without its content; also one that is held only in part.
+    /// Returns a record's head: its encoded state without the content. Partial records also have a head.
     async fn head(&self, key: Key) -> Result<Option<Bytes>, ReplicaError>;
 
-    /// Ends a session for lying idle if it has by the heads that all other replicas hold.
-    /// Says whether it has ended.
+    /// Expires a session if it is idle according to both the local record and the `heads` of all other
+    /// replicas. Returns whether the session was expired.
     async fn lapse(&self, key: Key, heads: Vec<Bytes>) -> Result<bool, ReplicaError>;
 
-    /// Records of a partition that are partial now.
+    /// Returns the keys of up to `items_max` records in `partition` that are currently partial.
     fn partials(&self, partition: Partition, items_max: usize) -> Vec<Key>;
 
-    /// The highest writes that may be in any record of a partition, with their entries or ahead of them.
+    /// Returns an upper bound on the writes in any record of `partition`, including writes whose log entries
+    /// have not arrived.
     fn seen_in_records(&self, partition: Partition) -> VersionVector;
 
-    /// A peer that has all that `vector` names holds nothing of a record. If that is all that this
-    /// node's disk has lost with it, the record is waited for no longer; says whether it is so.
+    /// Abandons the repair of a lost record, if possible, after a peer with the version vector `vector` has
+    /// reported no record for `key`.
+    ///
+    /// If `vector` includes every write that was lost, the peer has deleted the record, so there is nothing
+    /// to restore. Returns whether the repair was abandoned.
     async fn forgo(&self, key: Key, vector: &VersionVector) -> Result<bool, ReplicaError>;
 
-    /// Merges and logs entries of other nodes. An error means that none can be
-    /// taken now and they are to be sent again.
+    /// Merges entries from other nodes and appends them to the log. An error means that the engine cannot
+    /// accept entries now, and that the peer must resend them.
     async fn apply(&self, entries: Vec<LogEntry>) -> Result<AppliedBatch, ReplicaError>;
 
-    /// Waits until everything applied so far survives a power loss.
+    /// Waits until all entries applied so far are synced to disk.
     async fn synced(&self) -> Result<(), ReplicaError>;
 
-    /// Reads about `bytes_max` of the ranges from the log; at least one entry if there is any.
+    /// Reads about `bytes_max` bytes of entries in `ranges` from the log. Returns at least one entry if there
+    /// is any.
     async fn read_log(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage;
 
-    /// Drops origins from a partition's version vector. The records must contain all their writes.
+    /// Removes retired origins from a partition's version vector. The records must already contain all writes
+    /// of those origins.
     fn retire(&self, partition: Partition, floors: Retired);
 
-    /// Compares the disk with what a peer remembers of it.
+    /// Checks whether the disk was restored from an old snapshot, by comparing it with the mark that a peer
+    /// remembers.
     fn compare_with_remembered(&self, remembered: DiskMark);
 
-    /// Notes until when the state may be served, on the monotonic clock.
+    /// Sets the monotonic time until which this node may serve requests from its own state.
     fn set_current_until(&self, until: Duration);
 
-    /// Makes local writes wait until a time on the monotonic clock. Zero releases them.
+    /// Delays local writes until the monotonic time `until`. A zero duration ends the delay.
     fn throttle(&self, until: Duration);
 
-    /// Merges full states; a vector that they cover the partition to is advanced to once they are merged.
+    /// Merges whole records from a peer. If `covered` says that they complete a partition transfer, also
+    /// advances the partition's version vector after the merge.
     async fn merge_states(
         &self,
         partition: Partition,
@@ -138,7 +150,7 @@ pub trait Replica: Held + Send + Sync + 'static {
         covered: Covered,
     ) -> Result<(), ReplicaError>;
 
-    /// Records of a partition in key order, `after` a key.
+    /// Returns up to `items_max` records of `partition` in key order, starting after the key `after`.
     async fn scan(
         &self,
         partition: Partition,
@@ -146,25 +158,27 @@ pub trait Replica: Held + Send + Sync + 'static {
         items_max: usize,
     ) -> Result<Vec<(Key, Bytes)>, ReplicaError>;
 
-    /// How many records a partition has.
+    /// Returns the number of records in `partition`.
     fn records(&self, partition: Partition) -> u64;
 
-    /// One record as [`Self::scan`] would return it.
+    /// Returns the encoded record for `key`, in the same form as [`Self::scan`].
     async fn record(&self, key: Key) -> Result<Option<Bytes>, ReplicaError>;
 
-    /// The full state of one record.
+    /// Returns the full state of one record, with the version vectors that describe it.
     async fn read(&self, key: Key) -> Result<FullState, ReplicaError>;
 
-    /// Makes everything that is held survive a power loss.
+    /// Makes all data durable, including records that were merged without a log entry.
     async fn persist(&self) -> Result<(), ReplicaError>;
 }
 
-/// Tells the membership what replication has found out.
+/// Reports replication events to the membership module.
 #[async_trait]
 pub trait SyncReports: Send + Sync + 'static {
-    /// This node holds everything it needs for a layout. Telling it again is harmless.
+    /// Reports that this node has all data that it needs for the layout `layout_version`. Repeating the
+    /// report is harmless.
     async fn report_synced(&self, layout_version: u64) -> Result<(), ReplicaError>;
 
-    /// The link to a node is closed: it may come back elsewhere, or without its disk.
+    /// Reports that the link to a peer has closed. The peer may return at a new address, or with an empty
+    /// disk.
     fn link_lost(&self, _peer: ReplicaId) {}
 }

@@ -1,21 +1,21 @@
-//! Bounded reading of what peers send. Numbers are variable-length integers.
+//! Varint helpers, and a bounds-checked reader for the bytes that peers send.
 
 use bytes::{Buf, Bytes};
 use sojourn_model::session::varint::take;
 
 pub(super) use sojourn_model::session::varint::{VarintError as ReadError, put};
 
-/// Maps small integers of either sign to small unsigned ones.
+/// ZigZag-encodes a signed integer, so that values close to zero have short varints.
 pub(super) fn zigzag(value: i64) -> u64 {
     ((value << 1) ^ (value >> 63)) as u64
 }
 
-/// The inverse of [`zigzag`].
+/// Decodes a value that [`zigzag`] encoded.
 pub(super) fn unzigzag(value: u64) -> i64 {
     ((value >> 1) as i64) ^ -((value & 1) as i64)
 }
 
-/// Reads from the front of shared bytes; what it hands out are slices of them.
+/// A cursor that consumes a buffer from the front. It returns slices of the buffer without copying.
 pub(super) struct Reader {
     bytes: Bytes,
 }
@@ -56,7 +56,7 @@ impl Reader {
         Ok(value)
     }
 
-    /// A varint that must fit a narrower type.
+    /// Reads a varint and converts it to `T`. Fails if the value does not fit.
     pub(super) fn number<T: TryFrom<u64>>(&mut self) -> Result<T, ReadError> {
         T::try_from(self.varint()?).map_err(|_| ReadError::TooBig)
     }

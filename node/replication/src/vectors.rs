@@ -1,11 +1,11 @@
-//! The encoding of version vectors between nodes, and the hash that compares them.
+//! The wire encoding of version vectors, and the hash that gossip uses to compare them.
 //!
 //! ```text
 //! vectors   = origin_count (replica incarnation)* partition*
 //! partition = number count (origin seq)*
 //! ```
 //!
-//! All numbers are varints; `origin` indexes the table at the front.
+//! All numbers are varints. `origin` is an index into the table of origins at the start.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use super::varint::{self, ReadError, Reader};
 /// Version vectors by partition.
 pub type PartitionVectors = BTreeMap<Partition, VersionVector>;
 
-/// Version vectors that could not be read.
+/// The encoded version vectors are malformed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the version vectors are malformed")]
 pub struct VectorsError;
@@ -29,7 +29,7 @@ impl From<ReadError> for VectorsError {
     }
 }
 
-/// Encodes version vectors; equal vectors give equal bytes.
+/// Encodes version vectors. The encoding is deterministic: equal vectors produce equal bytes.
 #[must_use]
 pub fn encode(vectors: &PartitionVectors) -> Vec<u8> {
     let mut origins: BTreeMap<Origin, u64> = BTreeMap::new();
@@ -54,10 +54,12 @@ pub fn encode(vectors: &PartitionVectors) -> Vec<u8> {
     out
 }
 
-/// Decodes version vectors. Allocates in proportion to what was sent.
+/// Decodes version vectors. Memory use is proportional to the size of the input.
 pub fn decode(bytes: Bytes) -> Result<PartitionVectors, VectorsError> {
     let mut reader = Reader::new(bytes);
     let count: usize = reader.number()?;
+    // Each origin takes at least two bytes. Check before allocating, so that a bad count cannot exhaust
+    // memory.
     if count > reader.remaining() / 2 {
         return Err(VectorsError);
     }
@@ -78,13 +80,13 @@ pub fn decode(bytes: Bytes) -> Result<PartitionVectors, VectorsError> {
     Ok(vectors)
 }
 
-/// Encodes the vector of one partition.
+/// Encodes the version vector of a single partition.
 #[must_use]
 pub fn encode_one(partition: Partition, vector: &VersionVector) -> Vec<u8> {
     encode(&BTreeMap::from([(partition, vector.clone())]))
 }
 
-/// Decodes the vector of one partition; empty bytes are an empty vector.
+/// Decodes the version vector of a single partition. Empty input decodes to an empty vector.
 pub fn decode_one(bytes: Bytes, partition: Partition) -> Result<VersionVector, VectorsError> {
     if bytes.is_empty() {
         return Ok(VersionVector::default());
@@ -92,7 +94,8 @@ pub fn decode_one(bytes: Bytes, partition: Partition) -> Result<VersionVector, V
     decode(bytes)?.remove(&partition).ok_or(VectorsError)
 }
 
-/// Equal vectors have equal hashes; others differ but for an accident of one in 2^64 exchanges.
+/// Returns a 128-bit hash of the version vectors. Equal vectors have equal hashes, and collisions are
+/// negligibly rare.
 #[must_use]
 pub fn hash(vectors: &PartitionVectors) -> u128 {
     xxh3_128(&encode(vectors))

@@ -1,4 +1,5 @@
-//! What an operator does in the console. All of it comes in the body of a POST: ids reach no URL and no log.
+//! The HTTP handlers for operator actions in the console. All parameters are sent in POST bodies, so that
+//! session IDs never appear in URLs or logs.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use tonic::{Code, Request, Status};
 use super::login::{Refusal, starting};
 use super::{Console, Shown};
 
-/// How long a call may take.
+/// The timeout for the gRPC request behind a console action.
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Deserialize)]
@@ -25,7 +26,7 @@ pub(super) struct Asked {
     session_id: String,
 }
 
-/// How a session came to be as it is.
+/// A session's write history and replica states, as JSON for the console.
 #[derive(Serialize)]
 pub(super) struct Explained {
     partition: u32,
@@ -56,7 +57,7 @@ struct ReplicaView {
     comparison: String,
 }
 
-/// A change of one node.
+/// The JSON body of a request to plan or apply a change to one node.
 #[derive(Deserialize)]
 pub(super) struct Change {
     node: String,
@@ -76,7 +77,7 @@ enum Action {
     Reweight,
 }
 
-/// What a change would do.
+/// The predicted effects of a node change, as JSON for the console.
 #[derive(Serialize)]
 pub(super) struct Plan {
     moved_partitions: usize,
@@ -98,7 +99,7 @@ pub(super) struct LogFilter {
 }
 
 impl Console {
-    /// The console, for somebody who is logged in.
+    /// Returns the console if the node has started and the request comes from a logged-in operator.
     fn of_operator<'c>(console: &'c Shown, headers: &HeaderMap) -> Result<&'c Self, Refusal> {
         let console = console.get().ok_or_else(starting)?;
         console.logins.check(headers)?;
@@ -242,7 +243,7 @@ impl From<feed::ExplainResponse> for Explained {
     }
 }
 
-/// `VERDICT_LOST_TO_END` as people read it: `lost to end`.
+/// Converts a protobuf enum name to display text. For example, `VERDICT_LOST_TO_END` becomes `lost to end`.
 fn word(name: &str, prefix: &str) -> String {
     name.trim_start_matches(prefix).to_lowercase().replace('_', " ")
 }

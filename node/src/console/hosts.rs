@@ -1,4 +1,5 @@
-//! Defends the console against DNS rebinding: a web page whose own name resolves to a node could otherwise read it.
+//! Protects the console against DNS rebinding. Without a host check, a malicious page could point its own
+//! domain at a node and read the console.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -19,8 +20,9 @@ pub(super) async fn check(State(hosts): State<Arc<[String]>>, request: Request, 
 }
 
 fn is_allowed(hosts: &[String], headers: &HeaderMap) -> bool {
-    // Browsers send Fetch Metadata only to HTTPS and loopback URLs, and scripts cannot add it. So this request has
-    // come through a proxy with a certificate for its name, which a rebinding page does not have.
+    // Browsers send Fetch Metadata only to HTTPS and loopback URLs, and scripts cannot add it. This request
+    // therefore came through a proxy with a valid certificate for the host name, which a rebinding attacker
+    // does not have.
     if headers.contains_key("sec-fetch-site") && super::login::is_forwarded_https(headers) {
         return true;
     }

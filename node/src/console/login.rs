@@ -1,7 +1,8 @@
-//! Who may look into sessions and change nodes.
+//! Console logins, which operators need to inspect sessions and change nodes.
 //!
-//! The operations port speaks plain HTTP, so a password is taken only where it has crossed no network: from this
-//! machine (an SSH tunnel, `kubectl port-forward`), or from a proxy that says that it was spoken to over HTTPS.
+//! The operations port uses plain HTTP, so a password is accepted only if it did not cross a network
+//! unencrypted. It must come from this machine (through an SSH tunnel or `kubectl port-forward`), or from a
+//! proxy that reports an HTTPS connection.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -26,17 +27,18 @@ use super::Shown;
 
 const COOKIE_NAME: &str = "sojourn_console";
 
-/// A login that is not used for this long is over.
+/// How long a login may go unused before it expires.
 const IDLE: Duration = Duration::from_secs(30 * 60);
 
-/// Logins at the same time; a further one ends the one that was used longest ago.
+/// The maximum number of concurrent logins. At the limit, a new login evicts the least recently used one.
 const LOGINS_MAX: usize = 64;
 
-/// Why something was not done, as the page shows it.
+/// An HTTP error response, with a message that the console displays.
 #[derive(Debug, Serialize)]
 pub(super) struct Refusal {
     #[serde(skip)]
     pub(super) status: StatusCode,
+    /// The message to show to the operator.
     pub(super) error: String,
 }
 
@@ -52,20 +54,21 @@ impl IntoResponse for Refusal {
     }
 }
 
-/// A cookie, of which only a hash is kept.
+/// The hash of a login cookie. The cookie itself is never stored.
 type Digest = [u8; 32];
 
-/// Who is logged in.
+/// The console's active logins.
 pub(super) struct Logins {
     password: Arc<Passwords>,
     access: Arc<Access>,
     env: Environment,
-    /// By the hash of the cookie.
+    /// The active logins, by cookie hash.
     open: Mutex<BTreeMap<Digest, Login>>,
 }
 
 struct Login {
     used_at: Duration,
+    /// Canceled when the console password changes, which invalidates this login.
     password_changed: CancellationToken,
 }
 
@@ -79,18 +82,19 @@ impl Logins {
         Self { password, access, env, open: Mutex::default() }
     }
 
-    /// Whether anybody can log in at all.
+    /// Returns whether a console password is configured.
     pub(super) fn are_possible(&self) -> bool {
         !self.password.is_empty()
     }
 
-    /// Rejects a request without a login, and otherwise counts it as a use of the login.
+    /// Fails unless the request has a valid login. Otherwise, resets that login's idle timeout.
     pub(super) fn check(&self, headers: &HeaderMap) -> Result<(), Refusal> {
         self.with_login(headers, |login| login.used_at = self.env.clock.monotonic())
             .ok_or_else(login_required)
     }
 
-    /// Whether a request has a login. This does not extend it, so an unattended page does not stay logged in.
+    /// Returns whether the request has a valid login. This does not reset the idle timeout, so an unattended
+    /// page does not stay logged in.
     pub(super) fn has_login(&self, headers: &HeaderMap) -> bool {
         self.with_login(headers, |_| ()).is_some()
     }
@@ -104,9 +108,9 @@ impl Logins {
         open.get_mut(&digest(cookie(headers)?)).map(action)
     }
 
-    /// The cookie of a new login.
+    /// Checks the password and creates a login. Returns the login's cookie value.
     async fn open(&self, from: SocketAddr, given: &str) -> Result<String, Refusal> {
-        // A new password works immediately, not only after the next periodic reload.
+        // Reload the password now, so that a changed one works before the next periodic reload.
         self.password.reload();
         let missing = self
             .password

@@ -1,6 +1,7 @@
-//! The console: a page at the operations port that shows the whole cluster and changes its nodes.
+//! The web console on the operations port, which shows the whole cluster and lets operators change its nodes.
 //!
-//! It asks and changes by the same calls as everybody else: its own node in this process, others over TLS.
+//! The console uses the same gRPC services as any other client. It calls its own node in-process, and other
+//! nodes over TLS.
 
 mod actions;
 mod hosts;
@@ -26,44 +27,45 @@ use tonic::service::Routes;
 use self::login::Logins;
 use self::survey::Survey;
 
-/// Open pages without a login, and likewise with one. Each holds a stream; a further one ends the oldest.
+/// The maximum number of open event streams, counted separately for anonymous and logged-in viewers. At the
+/// limit, a new stream evicts the oldest.
 const VIEWERS_MAX: usize = 32;
 
-/// What the console is built on.
+/// The dependencies for constructing a `Console`.
 pub struct ConsoleParts {
-    /// The services of this node, called without a network.
+    /// This node's gRPC services, which the console calls in-process.
     pub here: Routes,
-    /// This node.
+    /// This node's replica ID.
     pub own: ReplicaId,
-    /// Who else is there.
+    /// A watch on the cluster membership, which lists the nodes to display.
     pub membership: MembershipWatch,
-    /// Ways to them.
+    /// The gRPC channels to the other nodes.
     pub channels: Arc<dyn PeerChannels>,
-    /// The log of this process.
+    /// The process's logging handle, for showing recent log lines.
     pub logs: Option<Arc<Logs>>,
-    /// The password, under the empty name. Without one, nobody can log in.
+    /// The console password, stored under the empty user name. Without it, nobody can log in.
     pub password: Arc<Passwords>,
-    /// The state of the cluster and the log are shown only after a login.
+    /// Whether viewing the cluster state and the log requires a login.
     pub viewers_need_login: bool,
-    /// Slows down password guessing.
+    /// The access control state, which slows down password guessing.
     pub access: Arc<Access>,
-    /// The seams.
+    /// The clock, randomness, network and task spawner, all of which the simulator replaces.
     pub env: Environment,
 }
 
-/// The console of a node that runs.
+/// The web console of a running node.
 pub struct Console {
     here: Routes,
     survey: Survey,
     logins: Logins,
     logs: Option<Arc<Logs>>,
-    /// `None` if viewers need a login.
+    /// The stream slots for viewers without a login, or `None` if viewing requires a login.
     anonymous_viewers: Option<Arc<EvictingSlots>>,
     operators: Arc<EvictingSlots>,
 }
 
 impl Console {
-    /// Asks nobody before somebody looks.
+    /// Creates the console. It does not query any node until a viewer connects.
     #[must_use]
     pub fn new(parts: ConsoleParts) -> Self {
         let ConsoleParts { here, own, membership, channels, logs, password, viewers_need_login, access, env } =
@@ -79,10 +81,11 @@ impl Console {
     }
 }
 
-/// The console once its node is up.
+/// The console, which is set once the node has started.
 pub(crate) type Shown = Arc<std::sync::OnceLock<Console>>;
 
-/// The page and what it calls, at IP addresses, `localhost` and the names in `hosts`.
+/// Builds the routes for the console page and its API. They accept only requests whose host is an IP address,
+/// `localhost` or one of `hosts`.
 pub(crate) fn routes(console: Shown, hosts: Arc<[String]>) -> Router {
     Router::new()
         .route("/", get(page::index))

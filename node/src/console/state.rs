@@ -1,23 +1,23 @@
-//! The cluster as the page gets it.
+//! The JSON representation of the cluster that the console page receives.
 
 use serde::Serialize;
 use sojourn_membership::{Membership, Node, NodeState};
 use sojourn_model::session::ReplicaId;
 use sojourn_proto::cluster::v1::{GetStatusResponse, PeerStatus};
 
-/// One moment of the whole cluster.
+/// A snapshot of the cluster's layout and of every node's status.
 #[derive(Debug, Serialize)]
 pub(super) struct ClusterState {
     at_ms: u64,
     pub cluster_id: String,
-    /// The node that serves the page.
+    /// The name of the node that serves the console.
     here: String,
     layout_version: u64,
-    /// 0: no change is under way.
+    /// The version of the next layout, or 0 if no rebalancing is in progress.
     next_layout_version: u64,
     partition_count: u32,
     replicas_per_region: u32,
-    /// Nodes that must still sync before the next layout serves.
+    /// The names of the nodes that must finish syncing before the next layout takes effect.
     unsynced: Vec<String>,
     pub nodes: Vec<NodeView>,
 }
@@ -42,7 +42,7 @@ pub(super) struct StatusView {
     warnings: Vec<String>,
     version: String,
     uptime_ms: u64,
-    /// `None` while the node cannot count them.
+    /// The number of live sessions, or `None` if the node cannot count them at the moment.
     live_sessions: Option<u64>,
     resident_bytes: u64,
     cache_bytes_max: u64,
@@ -53,13 +53,17 @@ pub(super) struct StatusView {
     wan_sent_bytes_total: u64,
     clock_offset_ms: i64,
     certificate_expires_at_ms: u64,
-    /// Partitions that it must hold before the next layout serves, and how many of them it holds.
+    /// The number of partitions that the node must sync for the next layout, and how many of those it has
+    /// synced.
     sync: Option<(u32, u32)>,
-    /// Partitions that others have taken over and that it still keeps.
+    /// The number of partitions that have moved to other nodes, but that this node still stores.
     handed_over_partitions: u32,
+    /// The number of sessions that have ended, by cause.
     ends: EndsView,
+    /// The node's revocation lag for each region.
     revocations_ages: Vec<AgeView>,
     duration_bounds_us: Vec<u64>,
+    /// The request latency histograms, by method and outcome.
     calls: Vec<CallsView>,
     peers: Vec<PeerView>,
 }
@@ -74,7 +78,7 @@ struct EndsView {
 #[derive(Debug, Serialize)]
 struct AgeView {
     region: String,
-    /// None: it knows nothing of the region's logouts.
+    /// The revocation lag for the region in milliseconds, or `None` if it is unknown.
     age_ms: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! What the page follows: the state of the cluster and the log of this node, as server-sent events.
+//! Streams the cluster state and this node's log to the console page as server-sent events.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -15,27 +15,27 @@ use sojourn_base::transport::Slot;
 use super::login::{Refusal, login_required, starting};
 use super::{Console, Shown};
 
-/// Time between two states.
+/// The interval between events.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-/// What comes with each event.
+/// The JSON payload of one server-sent event.
 #[derive(Serialize)]
 struct Told<'a> {
     cluster: &'a super::state::ClusterState,
-    /// Lines of the log since the last event.
+    /// The log lines since the previous event.
     log: Vec<LogEvent>,
     log_filter: Option<String>,
-    /// Whether a password is set.
+    /// Whether a console password is configured.
     can_log_in: bool,
 }
 
 struct Follow {
     console: Shown,
-    /// The number of the last line of the log that was sent.
+    /// The sequence number of the last log line that was sent.
     logged: u64,
     is_first: bool,
     slot: Slot,
-    /// The headers of the request, if it had a login. The stream ends with that login.
+    /// The request headers, if the viewer was logged in. The stream ends when that login does.
     login: Option<HeaderMap>,
 }
 
@@ -73,7 +73,7 @@ impl Console {
             log_filter: self.logs.as_ref().map(|logs| logs.filter()),
             can_log_in: self.logins.are_possible(),
         };
-        // It fails only for maps with keys that are no strings.
+        // Serialization fails only for maps with non-string keys, and the payload has none.
         Event::default().json_data(told).unwrap_or_default()
     }
 }

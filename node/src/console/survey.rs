@@ -1,4 +1,4 @@
-//! What all nodes say of themselves, asked for while somebody looks.
+//! Collects the status of every node for the console. Nodes are queried only while a viewer is connected.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,19 +15,20 @@ use tonic::service::Routes;
 
 use super::state::ClusterState;
 
-/// How long a node may take to answer.
+/// How long to wait for a node's status response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// All who look share an answer that is no older than this.
+/// How long a cluster snapshot is cached and shared between viewers.
 const SHARED_FOR: Duration = Duration::from_millis(900);
 
-/// See the module.
+/// Queries all nodes for their status on demand, and caches the result briefly.
 pub(super) struct Survey {
     here: Routes,
     own: ReplicaId,
     membership: MembershipWatch,
     channels: Arc<dyn PeerChannels>,
     env: Environment,
+    /// The latest snapshot, and the monotonic time at which it was taken.
     last: Mutex<Option<(Duration, Arc<ClusterState>)>>,
 }
 
@@ -42,8 +43,9 @@ impl Survey {
         Self { here, own, membership, channels, env, last: Mutex::default() }
     }
 
-    /// The cluster as it is now.
+    /// Returns a snapshot of the cluster. All nodes are queried unless the cached snapshot is still fresh.
     pub(super) async fn state(&self) -> Arc<ClusterState> {
+        // Hold the lock while querying, so that concurrent viewers share one round of requests.
         let mut last = self.last.lock().await;
         if let Some((taken, state)) = &*last
             && self.env.clock.monotonic().saturating_sub(*taken) < SHARED_FOR

@@ -1,4 +1,5 @@
-//! Two tenants at one node: each method, lists and Redis commands, by the file of grants.
+//! Tests access control with two tenants on one node: grants for gRPC and Redis, quotas, per-client limits
+//! and the audit log.
 
 use prost::Message;
 use sojourn_node::access::{METHODS, Role};
@@ -38,7 +39,7 @@ const GRANTS: &str = "
     roles = ['read']
 ";
 
-/// Messages as they are sent.
+/// A gRPC codec that passes encoded messages through unchanged.
 #[derive(Default)]
 pub(crate) struct Raw;
 
@@ -76,7 +77,8 @@ impl Decoder for Raw {
     }
 }
 
-/// Calls a method for a namespace, which is the first field of all requests that have one.
+/// Calls the gRPC method at `path` with a request that sets only the namespace. This works for any method,
+/// because the namespace is always the first field of a request that has one.
 pub(crate) async fn call(channel: &Channel, path: &str, namespace: &str) -> Result<(), Status> {
     let mut grpc = Grpc::new(channel.clone());
     grpc.ready().await.unwrap();
@@ -169,7 +171,7 @@ async fn a_tenant_reaches_nothing_of_another_one_by_any_method() {
         assert!(found.is_ok_and(|found| !found.into_inner().live_records.contains_key("two")));
     }
 
-    // A file that cannot be used changes nothing, another one is in force without a restart.
+    // An invalid grants file changes nothing, and a valid one takes effect without a restart.
     std::fs::write(&grants, "[[grant]]").unwrap();
     assert!(call(&one, METHODS[1].0, "two").await.is_err_and(|status| reason(&status) == "NOT_GRANTED"));
     std::fs::write(&grants, GRANTS.replace("'two', 'redis'", "'two'").replace("['one']", "['one', 'two']"))
@@ -379,7 +381,7 @@ async fn a_client_has_as_many_calls_under_way_as_its_limit() {
         client(name).create(pb::CreateRequest { namespace: name.into(), ..Default::default() }).await
     };
     let made = create("one").await.unwrap().into_inner();
-    // Reads that wait for a write which never comes, each on a connection of its own.
+    // Each read uses its own connection, and waits for a write that never happens.
     let mut token = CausalToken::decode(&made.causal_token).unwrap();
     token.vector.dots.insert(Origin { replica: ReplicaId(1), incarnation: 0 }, 9);
     let causal_token = CausalToken::encode(token.partition, &token.vector);

@@ -1,4 +1,4 @@
-//! Nodes that come back at other addresses, and names that nobody resolves for a while.
+//! Tests nodes that restart at new addresses, and nodes that restart during a DNS outage.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,7 +15,7 @@ use crate::support::nodes::{PATIENCE, TestNode, World, assert_refused, end_equal
 const FIVE: [(&str, &str); 5] =
     [("eu", "eu-1"), ("us", "us-1"), ("ap", "ap-1"), ("eu", "eu-2"), ("us", "us-2")];
 
-/// Every node is linked to every other one, and a logout spreads.
+/// Asserts that every node connects to every other node, and that a logout reaches all of them.
 async fn works(nodes: &[TestNode]) {
     for node in nodes {
         until("linked", || async {
@@ -88,7 +88,7 @@ async fn all_nodes_come_back_at_new_addresses() {
     end_equal(nodes).await;
 }
 
-/// TCP with a name service that may be away.
+/// A TCP network with a fake DNS resolver that the test can turn off.
 struct Named {
     is_away: AtomicBool,
     addresses: BTreeMap<String, String>,
@@ -131,7 +131,8 @@ async fn nodes_find_each_other_by_name_while_no_name_is_resolved() {
     works(&nodes).await;
 
     network.is_away.store(true, Ordering::Relaxed);
-    // Their connections are gone; the others know where they were, and they know it of the others.
+    // A restart closes the node's connections. Both sides must reconnect using the addresses that they
+    // resolved earlier.
     for index in [2, 0] {
         nodes.remove(index).stop().await;
         nodes.insert(index, world.start_in(env(), index, "").await);

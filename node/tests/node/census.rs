@@ -1,4 +1,4 @@
-//! How many sessions live, and in which namespaces: also with more records than are looked at in one go.
+//! Tests the live session counts, in total and per namespace, with more records than one scan covers.
 
 use std::collections::BTreeMap;
 
@@ -9,13 +9,14 @@ use tokio::task::JoinSet;
 
 use crate::support::nodes::{TestNode, World};
 
-/// A little more than what one look takes.
+/// The number of sessions to create, which is slightly more than one scan covers.
 const SESSIONS: u64 = 4_416;
 
-/// Callers at the same time.
+/// The number of tasks that create sessions concurrently.
 const CALLERS: u64 = 16;
 
-/// Of four sessions three are of `shop`, and one of `bank`, which ends.
+/// Creates three quarters of the sessions in `shop` and the rest in `bank`. Each task revokes all but the
+/// first of its `bank` sessions.
 async fn make(node: &TestNode) {
     let mut callers = JoinSet::new();
     for _ in 0..CALLERS {
@@ -59,7 +60,8 @@ async fn sessions_that_live_are_counted() {
 
     let status = node.status().await.unwrap();
     assert_eq!(status.sessions, SESSIONS, "ended ones are records, too");
-    // Reckoned from most of the records: a fiftieth is eight times the deviation to be expected.
+    // The count is estimated from a sample of most records. The 2% tolerance is eight times the expected
+    // deviation.
     let (live, true_live) = (status.live_sessions.unwrap(), SESSIONS / 4 * 3 + CALLERS);
     assert!(live.abs_diff(true_live) < true_live / 50, "{live} of {true_live}");
     node.stop().await;

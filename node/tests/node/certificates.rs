@@ -1,4 +1,4 @@
-//! Certificates that are wrong, expire, or are replaced while a node runs.
+//! Tests certificates that are invalid, expired, revoked, or rotated while a node runs.
 
 use std::process::Stdio;
 
@@ -56,11 +56,11 @@ async fn new_certificates_are_taken_over_and_unfit_ones_are_not() {
     let soon = u64::try_from(soon.unix_timestamp()).unwrap();
     assert_ne!(first, soon);
     until("taken over", || async { expires().await == soon }).await;
-    // The node goes on, and a certificate of another region was never used.
+    // The node still serves requests, and never used the certificate for the wrong region.
     assert!(node.create().await.session.is_some());
 }
 
-/// Only one node has the CRL, so only its end of each connection can close it.
+/// Only one node has the CRL, so that node must close the connection, whether it dialed or accepted it.
 #[cfg(unix)]
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_node_stops_replicating_whichever_node_has_dialed() {
@@ -111,7 +111,7 @@ async fn a_ca_is_rotated_to_one_with_the_same_subject_while_crls_are_in_use() {
     std::fs::write(dir.join("lists.pem"), old.revocation_list(&[1]) + &new.revocation_list(&[2])).unwrap();
     let running = Running(daemon.command().stderr(Stdio::null()).spawn().unwrap());
     daemon.world.attach(0).await;
-    // Both CAs count their serial numbers from 1.
+    // Both CAs use the same serial numbers, so each CRL must apply only to its own CA.
     let clients = [(old, 1_u64), (old, 2), (&new, 1), (&new, 2)].map(|(authority, serial)| {
         let files = authority.issue_with("rotated", &["sojourn://dev/client/shop"], |params| {
             params.serial_number = Some(serial.into());

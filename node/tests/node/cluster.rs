@@ -1,4 +1,4 @@
-//! Real nodes of several regions: what is written in one is read in another.
+//! Tests clusters of several real nodes: replication, forwarding, consistency levels and node failures.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -49,7 +49,7 @@ async fn regions_share_sessions_and_revocations() {
     nodes[1].sessions().revoke(revoke.clone()).await.unwrap();
     for node in &nodes {
         assert_refused(node.get(id).await, Code::FailedPrecondition, "SESSION_REVOKED");
-        // Nothing changes any more, and still every replica is asked.
+        // A repeated revocation changes nothing, but must still be confirmed by every replica.
         node.sessions().revoke(revoke.clone()).await.unwrap();
     }
     end_equal(nodes).await;
@@ -62,7 +62,7 @@ async fn a_node_whose_disk_is_full_denies_no_session_that_others_have() {
     let eu = world.start(0, "").await;
     let nodes = [eu, world.start_on(Arc::new(disk.open()), Environment::real(), 1, "").await];
     settled(&nodes).await;
-    // Without a place for the log of the membership the node would end itself: nothing may come there any more.
+    // A node that cannot write its Raft log exits, so let membership changes finish before the disk fills up.
     let epoch = async |node: &TestNode| {
         let mut cluster = ClusterServiceClient::new(node.channel.clone());
         cluster.list_members(ListMembersRequest {}).await.unwrap().into_inner().epoch
@@ -72,7 +72,7 @@ async fn a_node_whose_disk_is_full_denies_no_session_that_others_have() {
     let held = eu.create().await.session_id;
     until("us knows what there is", || async { us.get(&held).await.is_ok() }).await;
     disk.set_bytes_max(Some(disk.bytes()));
-    // Until the node notices that it can keep nothing more it goes on as ever.
+    // The node keeps working normally until it notices that its disk is full.
     let refused = loop {
         let made = eu.create().await.session_id;
         if let Err(refused) = us.get(&made).await {
@@ -193,7 +193,7 @@ async fn the_last_node_of_its_region_serves_and_says_who_is_missing() {
     let other = world.start(2, "").await;
     until("in company", || async { node.status().await.unwrap().warnings.is_empty() }).await;
     node.stop().await;
-    // It has found most of its region once, and serves on without it.
+    // This node has already reached a majority of its region, so it stays ready without its peers.
     until("alone", || async { !other.status().await.unwrap().warnings.is_empty() }).await;
     let status = other.status().await.unwrap();
     assert!(status.ready, "{:?}", status.not_ready_reasons);
@@ -201,7 +201,7 @@ async fn the_last_node_of_its_region_serves_and_says_who_is_missing() {
     other.stop().await;
 }
 
-/// The system's clock, but its wall time may be put forward or back.
+/// The system clock, with a wall time that the test can step forward or backward.
 struct SteppedClock {
     system: SystemClock,
     step_ms: AtomicI64,

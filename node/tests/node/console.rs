@@ -1,4 +1,4 @@
-//! The console, as a browser speaks to it.
+//! Tests the web console with the HTTP requests that a browser sends.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use crate::support::nodes::{free_address, until};
 
 const PASSWORD: &str = "correct horse battery";
 
-/// The status and the body of a POST of JSON.
+/// Posts a JSON body to a console endpoint, and returns the status code and the full HTTP response.
 fn post(address: &str, path: &str, cookie: &str, body: &str) -> (u16, String) {
     let head = format!(
         "POST /console/{path} HTTP/1.1\r\ncontent-type: application/json\r\ncookie: sojourn_console={cookie}\r\n"
@@ -18,7 +18,7 @@ fn post(address: &str, path: &str, cookie: &str, body: &str) -> (u16, String) {
     (answer[9..12].parse().unwrap(), answer)
 }
 
-/// The first event of the stream that the page follows.
+/// Returns the first server-sent event from `/console/events`.
 fn event(address: &str) -> serde_json::Value {
     let mut stream = TcpStream::connect(address).unwrap();
     write!(stream, "GET /console/events HTTP/1.1\r\nhost: {address}\r\n\r\n").unwrap();

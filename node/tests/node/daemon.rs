@@ -1,4 +1,4 @@
-//! The process `sojournd`: arguments, one-line errors, signals.
+//! Tests the `sojournd` process: its arguments, startup errors and signal handling.
 
 use std::path::Path;
 use std::process::{Command, Output};

@@ -1,4 +1,5 @@
-//! Configuration, grants, PEM and password files as editors and secret stores produce them.
+//! Tests that a node reads configuration, grants, PEM and password files in the formats that editors and
+//! secret stores produce.
 
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -14,7 +15,8 @@ fn utf16(text: &str) -> Vec<u8> {
     format!("\u{feff}{}", text.replace('\n', "\r\n")).encode_utf16().flat_map(u16::to_le_bytes).collect()
 }
 
-/// A node, its Redis address, and all of its files. The CA that matters is the first of a bundle.
+/// Configures a node that uses every kind of file. Returns the node, its Redis address and the file paths.
+/// The node's CA is the first certificate in a bundle.
 fn node_with_every_file() -> (Daemon, String, Vec<PathBuf>) {
     let address = free_address();
     let daemon = Daemon::new(&format!(

@@ -1,4 +1,4 @@
-//! A disk that refuses writes for a while.
+//! Tests that a node recovers after its disk temporarily rejects writes.
 
 use std::process::Command;
 
@@ -16,7 +16,7 @@ async fn is_serving(node: &TestNode) -> Option<bool> {
     Some(answer.into_inner().status == 1)
 }
 
-/// Makes a session that is on the disk once it is answered.
+/// Creates a session with `SYNCED` durability and returns its ID.
 async fn create(node: &TestNode) -> Result<String, Status> {
     let options = pb::WriteOptions { durability: pb::Durability::Synced.into(), ..Default::default() };
     let request =
@@ -27,11 +27,11 @@ async fn create(node: &TestNode) -> Result<String, Status> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_whose_disk_was_full_takes_writes_again_once_there_is_room() {
     let daemon = Daemon::new("");
-    // A limit on the size of files refuses writes as a full disk does, if its signal is ignored.
+    // With SIGXFSZ ignored, a file size limit makes writes fail as they do on a full disk.
     let script = "trap '' XFSZ; exec \"$0\" --config \"$1\"";
     let mut command = Command::new("sh");
     command.args(["-c", script, env!("CARGO_BIN_EXE_sojournd")]).arg(&daemon.config);
-    // The log is on the same disk.
+    // Log to a file, so that logging fails along with the other writes.
     command.stderr(std::fs::File::create(daemon.world.dir().join("log")).unwrap());
     let process = Running(command.spawn().unwrap());
     let limit = |bytes: &str| {

@@ -1,4 +1,4 @@
-//! The key that session ids are hashed with is replaced while sessions live.
+//! Tests rotating the ID key, which hashes session IDs, while sessions are live.
 
 use sojourn_proto::directory::v1::EndAllSessionsRequest;
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
@@ -7,7 +7,8 @@ use tonic::Code;
 
 use crate::support::nodes::{TestNode, World, assert_refused, end_equal, set, settled, text, until};
 
-/// The steps of a change, as the settings of `[keys]`. The third one is where it stays until the older sessions are over.
+/// Returns the `[keys]` settings for the four steps of an ID key rotation. A cluster stays at the third step
+/// until all older sessions have expired.
 fn steps(world: &World) -> [String; 4] {
     let file = |name: &str| world.dir().join(name).display().to_string();
     std::fs::write(world.dir().join("next.key"), "a5".repeat(32)).unwrap();
@@ -90,7 +91,8 @@ async fn nodes_that_are_a_step_apart_find_each_others_sessions() {
         let nodes = vec![world.start(0, one).await, world.start(1, other).await];
         settled(&nodes).await;
         for (from, to) in [(0, 1), (1, 0)] {
-            // At once: the other region is asked, whichever key the hash was made with.
+            // Read immediately, so that the node must look the session up in the other region, whichever key
+            // hashed its ID.
             let id = nodes[from].create().await.session_id;
             nodes[to].get(&id).await.unwrap();
             nodes[to].update(set(&id, "region", text("other"))).await.unwrap();

@@ -1,5 +1,5 @@
-//! Sessions that lay idle give their space back long before their absolute deadline, and
-//! tombstones soon after it.
+//! Tests that idle sessions free their space long before their absolute deadline, and that tombstones are
+//! deleted soon after that deadline.
 
 use sojourn_proto::feed::v1 as feed;
 use sojourn_proto::feed::v1::explain_service_client::ExplainServiceClient;
@@ -8,7 +8,7 @@ use tonic::Code;
 
 use crate::support::nodes::{TestNode, World, assert_refused, end_equal, set, start_all, text, until};
 
-/// Records are looked at all the time, and go as soon as clocks allow.
+/// Engine settings that sweep constantly and delete records as early as the clock skew limit allows.
 const EAGER: &str = "[engine]\nsweep_interval_ms = 200\nremoval_margin_ms = 100\n";
 const REGIONS: &[(&str, &str)] = &[("eu", "eu-1"), ("us", "us-1"), ("ap", "ap-1")];
 const ATTRIBUTE_BYTES: usize = 10_000;
@@ -73,7 +73,7 @@ async fn nothing_is_given_up_while_a_region_cannot_be_asked() {
     for node in &nodes {
         until("expired", || async { node.get(&id).await.is_err() }).await;
     }
-    // It is looked at several times while another one comes and goes.
+    // Wait for a second session to expire, so that several sweeps have visited the first one.
     let other = create(&nodes[1], 1_000).await;
     until("expired", || async { nodes[0].get(&other).await.is_err() }).await;
     assert!(!kinds(&nodes[0], &id).await.contains(&feed::WriteKind::Lapse));
@@ -88,7 +88,7 @@ async fn records(node: &TestNode) -> u64 {
     node.status().await.unwrap().digests.iter().map(|digest| digest.records).sum()
 }
 
-/// Pain 9 of users of other stores: tombstones that grow until the process dies.
+/// Guards against a known problem of other stores, whose tombstones accumulate until the process crashes.
 #[tokio::test(flavor = "multi_thread")]
 async fn pain_9_tombstones_of_every_region_go_when_nothing_can_need_them_any_more() {
     let world = World::new(REGIONS);

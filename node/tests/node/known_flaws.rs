@@ -1,4 +1,4 @@
-//! Flaws that other session stores had: none of them must come here.
+//! Checks that Sojourn does not have vulnerabilities that were found in other session stores.
 
 use sojourn_proto::directory::v1::directory_service_client::DirectoryServiceClient;
 use sojourn_proto::directory::v1::{EndAllSessionsRequest, EndNamespaceRequest, ListSessionsRequest};
@@ -21,7 +21,7 @@ async fn refresh(node: &TestNode, id: &str) -> Result<MintResponse, Status> {
     Ok(TokenServiceClient::new(node.channel.clone()).refresh(refresh).await?.into_inner())
 }
 
-/// CVE-2026-9802: a restart forgot that a refresh token had been revoked.
+/// Guards against CVE-2026-9802, in which a revoked refresh token became valid again after a restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revoked_refresh_token_is_of_no_use_after_a_restart() {
     let world = World::new(&[("eu", "eu-1")]);
@@ -41,7 +41,7 @@ async fn a_revoked_refresh_token_is_of_no_use_after_a_restart() {
     node.stop().await;
 }
 
-/// GHSA-83c4-ffjp-mxp9: of two scopes of a revocation one was ignored.
+/// Guards against GHSA-83c4-ffjp-mxp9, in which one of two revocation scopes was ignored.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_end_of_all_of_a_user_and_that_of_a_namespace_both_hold() {
     let world = World::new(&[("eu", "eu-1")]);
@@ -75,7 +75,7 @@ async fn the_end_of_all_of_a_user_and_that_of_a_namespace_both_hold() {
     node.stop().await;
 }
 
-/// CVE-2023-20862: a logout left what the session held, and a later request found it.
+/// Guards against CVE-2023-20862, in which a later request could read a session's content after its logout.
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_left_of_a_session_after_its_logout() {
     let world = World::new(&[("eu", "eu-1")]);

@@ -1,4 +1,4 @@
-//! Tests of nodes as they are shipped: sled on real disks, TLS on real sockets, processes.
+//! Integration tests of production nodes, with sled on real disks, TLS on real sockets, and real processes.
 
 #![allow(
     clippy::unwrap_used,

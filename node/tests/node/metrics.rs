@@ -1,4 +1,4 @@
-//! The Prometheus metrics that a node exports.
+//! Tests the Prometheus metrics that a node exports.
 
 use std::collections::BTreeSet;
 use std::process::Stdio;
@@ -6,7 +6,7 @@ use std::process::Stdio;
 use crate::support::daemon::{Daemon, Running, ask};
 use crate::support::nodes::{free_address, until};
 
-/// The metric names listed in docs/reference/metrics.md.
+/// Returns the metric names listed in docs/reference/metrics.md.
 fn documented() -> BTreeSet<String> {
     let page = sojourn_docs::Page::read("docs/reference/metrics.md").unwrap();
     let headings = ["Requests", "Redis", "Sessions", "Memory and disk", "Replication", "Node"];

@@ -1,4 +1,4 @@
-//! Redis clients at real nodes, beside gRPC clients of the same sessions.
+//! Tests Redis clients against real nodes, including gRPC access to the same sessions.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::support::nodes::{TestNode, World, end_equal, free_address, settled, u
 
 const JSON_DOCUMENTS: &str = "[[redis.prefix]]\nstarts_with = 'doc'\njson = true\n";
 
-/// A connection of a client.
+/// A minimal Redis client for tests, with a single connection.
 pub(crate) struct Redis<S = TcpStream>(BufReader<S>);
 
 impl Redis {
@@ -24,7 +24,8 @@ impl Redis {
         Self(BufReader::new(TcpStream::connect(address).await.unwrap()))
     }
 
-    /// Connects to a process that is starting. Until it is ready, it replies `LOADING` or closes the connection.
+    /// Waits until a starting node answers `PING`, and then connects. Before that, the node replies `LOADING`
+    /// or closes the connection.
     pub(crate) async fn connect_when_ready(address: &str) -> Self {
         let ping = async || {
             let mut stream = TcpStream::connect(address).await?;
@@ -37,13 +38,13 @@ impl Redis {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> Redis<S> {
-    /// Sends a line as somebody at a terminal does, and gives the reply.
+    /// Sends `line` as an inline command and returns the reply.
     pub(crate) async fn ask(&mut self, line: &str) -> String {
         self.0.get_mut().write_all(format!("{line}\r\n").as_bytes()).await.unwrap();
         self.reply().await
     }
 
-    /// Sends all lines in one piece, and gives their replies.
+    /// Sends all lines as pipelined inline commands in one write, and returns their replies.
     pub(crate) async fn ask_together(&mut self, lines: &[String]) -> Vec<String> {
         let mut replies = vec![self.ask(&lines.join("\r\n")).await];
         while replies.len() < lines.len() {
@@ -52,19 +53,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Redis<S> {
         replies
     }
 
-    /// Sends a command of any size without reading its reply. The node may have closed the connection.
+    /// Sends a command of any size as a RESP array, without reading the reply. Ignores write errors, because
+    /// the node may have closed the connection.
     pub(crate) async fn send(&mut self, parts: &[&str]) {
         let encoded: String = parts.iter().map(|part| format!("${}\r\n{part}\r\n", part.len())).collect();
         let _ = self.0.get_mut().write_all(format!("*{}\r\n{encoded}", parts.len()).as_bytes()).await;
     }
 
-    /// The reply to a command; `None` if the connection is closed.
+    /// Sends a command and returns its reply, or `None` if the connection is closed.
     pub(crate) async fn call(&mut self, parts: &[&str]) -> Option<String> {
         self.send(parts).await;
         self.try_reply().await
     }
 
-    /// Waits for the start of a reply, or the end of the connection.
+    /// Waits until a reply starts to arrive or the connection closes.
     pub(crate) async fn until_readable(&mut self) {
         let _ = self.0.fill_buf().await;
     }
@@ -73,7 +75,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Redis<S> {
         self.try_reply().await.expect("the connection is closed")
     }
 
-    /// What comes next: its parts in order, with a space between.
+    /// Reads the next reply and joins its elements with spaces. Returns `None` if the connection is closed.
     pub(crate) async fn try_reply(&mut self) -> Option<String> {
         let (mut parts, mut left) = (Vec::new(), 1);
         while left > 0 {
@@ -107,12 +109,12 @@ pub(crate) fn listening(address: &str) -> String {
     format!("[redis]\nlisten = '{address}'\n")
 }
 
-/// A node in each of two regions, and where they take Redis clients.
+/// Starts one node in each of two regions, and returns the cluster, the Redis addresses and the nodes.
 pub(crate) async fn two_regions() -> (World, [String; 2], Vec<TestNode>) {
     two_regions_with("").await
 }
 
-/// Like [`two_regions`], with more configuration after the `[redis]` table.
+/// Starts two regions like [`start_two_regions`], appending `extra_config` after each node's `[redis]` table.
 async fn two_regions_with(more: &str) -> (World, [String; 2], Vec<TestNode>) {
     let world = World::new(&[("eu", "eu-1"), ("us", "us-1")]);
     let addresses = [free_address(), free_address()];
@@ -124,7 +126,7 @@ async fn two_regions_with(more: &str) -> (World, [String; 2], Vec<TestNode>) {
     (world, addresses, nodes)
 }
 
-/// What a gRPC client is told of a key.
+/// Reads a Redis key as a session through the gRPC API.
 async fn session(node: &TestNode, key: &str) -> Result<pb::Session, Code> {
     let request = pb::GetRequest { namespace: "redis".into(), session_id: key.into(), options: None };
     let answer = node.sessions().get(request).await.map_err(|status| status.code())?;
@@ -238,7 +240,7 @@ async fn keys_are_as_redis_has_them() {
     assert_eq!(redis.ask("SELECT 0").await, "OK");
     let left: u32 = redis.ask("TTL i").await.parse().unwrap();
     assert!((49_000..=50_000).contains(&left), "{left}");
-    // Many lives of one key.
+    // Create and delete the same key through many generations.
     for life in 0..40 {
         redis
             .assert_all(&[(&format!("SET l {life}"), "OK"), ("GET l", &life.to_string()), ("DEL l", "1")])
@@ -266,7 +268,7 @@ async fn a_lock_has_one_holder_in_its_region() {
         let taken = tokio::join!(one.ask(&first), two.ask(&second), three.ask(&third));
         let taken = [taken.0, taken.1, taken.2];
         assert_eq!(taken.iter().filter(|reply| *reply == "OK").count(), 1, "{number}: {taken:?}");
-        // Its holder sees it at once, and so can give it back.
+        // The holder sees its lock immediately, so it can release the lock.
         let (holder, own) = match taken.iter().position(|reply| reply == "OK") {
             Some(0) => (&mut one, "one"),
             Some(1) => (&mut two, "two"),
@@ -350,7 +352,7 @@ async fn who_listens_is_told_of_messages_and_of_keys_that_end() {
             ("PUBLISH old hello", "0"),
             ("SET a v", "OK"),
             ("DEL a none", "1"),
-            // What is not there cannot expire.
+            // A missing key cannot expire, so this publishes no event.
             ("PEXPIRE none 1", "0"),
             ("SET b v PX 300", "OK"),
         ])
@@ -369,7 +371,7 @@ async fn who_listens_at_another_node_is_told_each_thing_once() {
     let mut ears = Redis::connect(&addresses[1]).await;
     ears.ask("SUBSCRIBE news __keyevent@0__:del __keyevent@0__:expired").await;
     assert!(ears.reply().await.starts_with("subscribe") && ears.reply().await.starts_with("subscribe"));
-    // The other node has to hear first that somebody listens.
+    // Publish repeatedly until the subscription has reached the publisher's node.
     {
         let heard = ears.reply();
         tokio::pin!(heard);
@@ -381,7 +383,7 @@ async fn who_listens_at_another_node_is_told_each_thing_once() {
     while ears.reply().await != "message news end" {}
     eu.assert_all(&[("SET key:1 v", "OK"), ("DEL key:1", "1"), ("SET key:2 v PX 1000", "OK")]).await;
     assert_eq!(ears.reply().await, "message __keyevent@0__:del key:1");
-    // Both nodes have seen this key, and wait for its end.
+    // Both nodes now track this key's expiry, but only one event may be delivered.
     until("there", async || us.ask("EXPIRE key:2 1").await == "1").await;
     assert_eq!(ears.reply().await, "message __keyevent@0__:expired key:2");
     eu.ask("PUBLISH news last").await;
@@ -411,7 +413,7 @@ async fn a_session_of_express_lives_in_every_region_and_its_logout_is_final() {
     assert_eq!(shown.attributes["theme"], pb::Value { kind: Some(pb::value::Kind::Json("\"dark\"".into())) });
     assert_eq!(shown.auth.unwrap().principal, "ada");
 
-    // A request has read the session before the logout and saves it afterwards.
+    // Simulate a stale write: a request reads the session before the logout and saves it afterward.
     let read = us.ask(&get).await;
     assert_eq!(eu.ask(&format!("DEL {KEY}")).await, "1");
     assert_eq!(us.ask(&set(&read.replace("dark", "light"))).await, "OK", "an error would be a broken page");
@@ -483,10 +485,10 @@ async fn php_goes_on_with_the_key_of_a_session_that_was_ended_from_outside() {
     node.sessions().revoke(revoke).await.unwrap();
     redis
         .assert_all(&[
-            // By the request that had read it.
+            // This stale write, from a request that read the session before the revocation, is discarded.
             (&format!("{set} late"), "OK"),
             (&get, "nil"),
-            // By the next one, which has read that it is gone.
+            // This write, from a request that has seen the key as absent, starts a new session.
             (&format!("{set} new"), "OK"),
             (&get, "new"),
         ])

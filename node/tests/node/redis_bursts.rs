@@ -1,4 +1,4 @@
-//! Commands of Redis clients that arrive together.
+//! Tests pipelined Redis commands, which a node processes in batches.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -48,7 +48,7 @@ async fn a_pipeline_keeps_its_order_over_groups_waits_and_full_buffers() {
     for commands in 1..80 {
         let (mut lines, mut expected) = (Vec::new(), Vec::new());
         for _ in 0..commands {
-            // The first use of a key has to wait, and three large values fill the buffer of replies.
+            // The first command on a key has to wait, and three large values fill the reply buffer.
             let key = rng.random_range(0..=commands);
             if rng.random_ratio(1, 8) {
                 let value = format!("{key}-{commands}-").repeat(if key % 5 == 0 { 4_000 } else { 1 });
@@ -107,7 +107,7 @@ async fn reads_and_writes_each_have_their_own_level_of_the_policy() {
     assert!(read.contains("READ_CONSISTENCY_NOT_REACHED"), "{read}");
 }
 
-/// A clock by which a client never earns another call.
+/// A clock that never advances, so that a client's rate limit never refills.
 struct Stopped {
     wall_ms: u64,
 }

@@ -1,4 +1,4 @@
-//! What the session libraries of some frameworks send, at real nodes.
+//! Tests real nodes with the Redis commands that web frameworks' session libraries send.
 
 use crate::redis::{Redis, listening};
 use crate::support::nodes::{World, free_address};
@@ -44,7 +44,7 @@ async fn spring_may_log_a_user_in_and_out_for_ever() {
     redis.assert_all(&[("SMEMBERS index:ada", "here"), ("HGETALL h", "here 1")]).await;
     let left: u32 = redis.ask("TTL index:ada").await.parse().unwrap();
     assert!((4_000..=5_000).contains(&left), "{left}");
-    // What is really there has its limit all the same, and stays.
+    // The limit still applies to members that are present, and exceeding it removes none of them.
     assert_eq!(redis.ask("SADD index:ada 1 2 3 4 5 6 7").await, "7");
     assert!(redis.ask("SADD index:ada 8").await.starts_with("ERR a set may have at most 8 members"));
     redis

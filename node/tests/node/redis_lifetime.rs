@@ -1,4 +1,4 @@
-//! Keys of Redis clients over more than a year.
+//! Tests Redis keys over more than a year of simulated time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,12 +16,12 @@ use crate::support::nodes::{TestNode, World, assert_refused, free_address, until
 
 const DAY_MS: u64 = 86_400_000;
 const KEY: &str = "sess:8Zq0V1n0Jm2lq7a9dXk3Tb5cWn7eYp2g";
-/// The record that marks the switch to format 6 stays.
+/// The number of records that always remain: only the marker for the switch to data format 6.
 const MARKERS: u64 = 1;
-/// 31 days, as Flask has it.
+/// Flask's default session lifetime of 31 days, in seconds.
 const TTL_S: u64 = 2_678_400;
 
-/// A clock that the test sets ahead.
+/// The system clock, with a wall time that the test can advance by whole days.
 #[derive(Default)]
 struct Calendar {
     real: SystemClock,
@@ -48,7 +48,8 @@ async fn start() -> (World, TestNode, Redis, Arc<Calendar>) {
     let (world, address, calendar) =
         (World::new(&[("eu", "eu-1")]), free_address(), Arc::new(Calendar::default()));
     let env = Environment { clock: calendar.clone(), ..Environment::real() };
-    // One test skips 15 minutes of the runtime's clock, which a disk write in flight would take for a stalled disk.
+    // One test advances the runtime's clock by 15 minutes. With the default timeout, an in-flight write would
+    // then look like a stalled disk.
     let engine = "[engine]\nsweep_interval_ms = 500\ndisk_timeout_ms = 3600000\n";
     let node = world.start_in(env, 0, &format!("{engine}{}", listening(&address))).await;
     (world, node, Redis::connect(&address).await, calendar)
@@ -115,7 +116,8 @@ async fn a_policy_sets_an_absolute_end_and_grpc_clients_always_have_one() {
     assert_refused(node.sessions().create(create).await, Code::InvalidArgument, "INVALID_FIELD");
 }
 
-/// The daily pass runs on the runtime's clock, which only a single-threaded runtime can set ahead.
+/// Uses a single-threaded runtime, because only that kind can advance the Tokio clock that schedules the
+/// daily background pass.
 #[tokio::test]
 async fn a_logout_of_a_key_without_a_ttl_outlasts_the_record_of_the_logout() {
     let (_world, node, mut redis, calendar) = start().await;
@@ -136,7 +138,7 @@ async fn a_logout_of_a_key_without_a_ttl_outlasts_the_record_of_the_logout() {
         tokio::time::resume();
         assert_eq!(redis.ask(&format!("GET {KEY}")).await, "nil");
     }
-    // The pass runs in the background, and must finish before the global logout is forgotten.
+    // The background pass must give the key a tombstone before the global logout's record expires.
     until("the key has its own tombstone", has_tombstone).await;
     calendar.pass_days(400);
     until("only the plain key is left", async || node.status().await.unwrap().sessions == MARKERS + 1).await;

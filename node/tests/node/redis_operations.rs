@@ -1,4 +1,5 @@
-//! What operators and their tools see of the Redis port: discovery, health, limits and statistics.
+//! Tests the operational features of the Redis port: Sentinel discovery, health checks, limits and
+//! statistics.
 
 use std::process::Stdio;
 use std::time::Duration;

@@ -1,9 +1,9 @@
-//! Redis keys whose records are large or change often, in a region that forwards requests.
+//! Tests large and frequently changed Redis keys in a region whose nodes forward requests.
 
 use crate::redis::{Redis, listening};
 use crate::support::nodes::{TestNode, World, free_address, settled};
 
-/// Five nodes with three replicas per partition, and a connection to each.
+/// Starts five nodes with three replicas per partition, and connects a Redis client to each node.
 async fn region_of_five(more: &str) -> (World, Vec<TestNode>, Vec<Redis>) {
     let world = World::new(&["eu-1", "eu-2", "eu-3", "eu-4", "eu-5"].map(|name| ("eu", name)));
     let addresses = [(); 5].map(|()| free_address());
@@ -37,7 +37,8 @@ async fn members_and_fields_may_come_and_go_without_limit() {
     clients[0]
         .assert_all(&[("HSET hash kept 1", "1"), ("SADD set kept", "1"), ("EXPIRE hash 5000", "1")])
         .await;
-    // The markers of so many removed names exceed the size at which a record starts over.
+    // The tombstones of this many removed names exceed the size at which the record is rewritten from
+    // scratch.
     for number in 0..300 {
         let name = format!("{number:0200}");
         let document = format!(r#"{{"kept":1,"{name}":2}}"#);

@@ -1,5 +1,4 @@
-//! Ids, values and names of users are found nowhere: not in a log of all that there is to say, not on the disk, not in
-//! figures.
+//! Checks that session IDs, values and user names never appear in trace-level logs, on disk or in metrics.
 
 use std::fs::File;
 use std::path::Path;
@@ -10,7 +9,7 @@ use crate::redis::Redis;
 use crate::support::daemon::{Daemon, Running, ask};
 use crate::support::nodes::{free_address, until};
 
-/// All that the files of a folder hold.
+/// Returns the concatenated contents of all files under `dir`.
 fn all_bytes(dir: &Path) -> Vec<u8> {
     let mut all = Vec::new();
     for entry in std::fs::read_dir(dir).unwrap() {
@@ -81,7 +80,7 @@ async fn no_secret_reaches_a_log_a_disk_or_a_figure() {
     })
     .await;
     let figures = ask(&health, "/metrics").unwrap();
-    // In order, so that all is written.
+    // Stop the node gracefully, so that it flushes everything to disk.
     std::process::Command::new("kill").arg(running.0.id().to_string()).status().unwrap();
     until("stopped", async || std::net::TcpStream::connect(daemon.world.address(0)).is_err()).await;
     drop(running);

@@ -1,4 +1,4 @@
-//! One real node: sled on a real disk, TLS on a real socket, every call.
+//! Tests the gRPC API of a single node, with sled on a real disk and TLS on a real socket.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use sojourn_proto::session::v1::pipeline_reply::Reply;
 use tonic::Code;
 use tonic_types::StatusExt;
 
-/// A cluster of one.
+/// The region and name of the only node in a single-node cluster.
 const ONE: &[(&str, &str)] = &[("eu", "eu-1")];
 
 #[tokio::test(flavor = "multi_thread")]
@@ -33,7 +33,7 @@ async fn a_read_may_name_the_attributes_that_it_wants() {
     let read = sessions.get(get(&["theme", "missing"])).await.unwrap().into_inner().session.unwrap();
     assert_eq!(read.attributes, [("theme".to_owned(), text("dark"))].into());
     assert!(read.counters.is_empty() && read.expires_at_ms > 0);
-    // A read that has to wait for others takes another way.
+    // A quorum read uses a different code path, because it may wait for other replicas.
     let mut quorum = get(&["cart"]);
     quorum.options.as_mut().unwrap().consistency = 2;
     let read = sessions.get(quorum).await.unwrap().into_inner().session.unwrap();
@@ -187,7 +187,8 @@ async fn a_token_from_the_future_is_not_yet() {
     let world = World::new(ONE);
     let node = world.start(0, "").await;
     let made = node.create().await;
-    // The last number of a token is the sequence number of its last origin: name a later write.
+    // A token ends with the sequence number of its last origin. Increase that number to refer to a write that
+    // has not happened.
     let mut token = made.causal_token.to_vec();
     *token.last_mut().unwrap() += 100;
     let options = Some(pb::ReadOptions { causal_token: token.into(), ..Default::default() });

@@ -1,4 +1,4 @@
-//! What callers and peers see of a node that stops in order.
+//! Tests the responses that clients receive while a node shuts down gracefully.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +13,10 @@ use tonic::Code;
 
 use crate::support::nodes::{World, assert_refused, start_all, until};
 
-/// Calls under way at a time.
+/// The number of requests kept in flight.
 const UNDER_WAY: usize = 64;
-/// Calls made after the first refusal, one at a time: by callers who had not heard of it yet.
+/// The number of requests sent one at a time after the first rejection, as by clients that have not yet
+/// noticed the shutdown.
 const LATE: usize = 20;
 
 fn visit(id: &str) -> pb::UpdateRequest {
@@ -37,7 +38,7 @@ async fn every_call_that_was_sent_is_answered_before_the_stream_ends() {
     let mut sent = 0;
     let mut call = || {
         let call = pb::PipelineCall { id: sent, call: Some(Call::Update(visit(&id))), ..Default::default() };
-        // An error means that the stream has ended, and the call counts as one without an answer.
+        // Sending fails only if the stream has ended. The request then counts as unanswered.
         let _ = calls.send(pb::PipelineRequest { calls: vec![call] });
         sent += 1;
         sent

@@ -1,4 +1,4 @@
-//! Tokens over HTTP: whether one is good, and its end.
+//! Tests the HTTP endpoints for token introspection and revocation.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -13,7 +13,7 @@ use sojourn_proto::token::v1::token_service_client::TokenServiceClient;
 use crate::support::daemon::{Daemon, Running, send};
 use crate::support::nodes::{TestNode, free_address, until};
 
-/// With characters that form encoding changes.
+/// A password that contains characters which form encoding must escape.
 const PASSWORD: &str = "correct horse+battery/=";
 const GRANTS: &str = "
     [[grant]]
@@ -34,7 +34,8 @@ const GRANTS: &str = "
     roles = ['app']
 ";
 
-/// The status, and the answer if it is JSON.
+/// Posts a form with basic authentication. Returns the status code and the JSON body, which is null if the
+/// body is not JSON.
 fn post(address: &str, path: &str, (client, password): (&str, &str), form: &str) -> (u16, Value) {
     let basic = STANDARD.encode(format!("{client}:{password}"));
     let head = format!(
@@ -49,7 +50,7 @@ fn introspect(address: &str, client: &str, password: &str, token: &str) -> (u16,
     post(address, "/introspect", (client, password), &format!("token={token}&token_type_hint=access_token"))
 }
 
-/// A node whose operations port answers `gateway`, `other` and `shop`.
+/// Starts a node whose operations port accepts the token clients `gateway`, `other`, `any` and `shop`.
 fn node_with_endpoints(address: &str, dir: &Path) -> (Daemon, Running) {
     let file = |name: &str, text: &str| {
         std::fs::write(dir.join(name), text).unwrap();
@@ -64,7 +65,7 @@ fn node_with_endpoints(address: &str, dir: &Path) -> (Daemon, Running) {
     (daemon, running)
 }
 
-/// A session with a login, and a token of it.
+/// Creates a logged-in session, and returns its ID and an access token for it.
 async fn minted(daemon: &Daemon, node: &TestNode) -> (String, String) {
     let id = node.log_in("ada").await;
     let mint = MintRequest {
@@ -189,7 +190,7 @@ async fn introspection_follows_the_oauth_standards() {
     for (token, token_type) in [(&bearer, "Bearer"), (&bound, "DPoP")] {
         let (_, claims) = introspect(&address, "gateway", ENCODED, token);
         assert_eq!(claims["token_type"], token_type);
-        // The login has no `auth_time_ms`.
+        // The login sets no `auth_time_ms`, so `auth_time` must default to about the time of the login.
         assert!(claims["auth_time"].as_u64().unwrap().abs_diff(created_s) < 30, "{claims}");
     }
     let head = "POST /introspect HTTP/1.1\r\ncontent-type: application/x-www-form-urlencoded\r\n";

@@ -1,4 +1,5 @@
-//! One trace from a client's call to its application in another region, as a collector gets it.
+//! Tests distributed tracing with a fake OTLP collector, from a client's request to the replicated write in
+//! another region.
 
 use std::process::Stdio;
 use std::sync::Arc;
@@ -22,7 +23,7 @@ use crate::support::nodes::{World, free_address, settled, until};
 const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 const CALLER: &str = "00f067aa0ba902b7";
 
-/// A span: its node, name, trace, id and parent.
+/// A span received by the test collector, with the name of the node that exported it.
 #[derive(Clone, Debug)]
 struct Told {
     node: String,
@@ -65,7 +66,7 @@ async fn one_trace_leads_from_a_call_over_the_node_that_answers_it_to_another_re
     let (address, collector) = (free_address(), Collector::default());
     let service = TraceServiceServer::new(collector.clone());
     tokio::spawn(Server::builder().add_service(service).serve(address.parse().unwrap()));
-    // With one replica a region, one of the two nodes in eu passes a call on to the other.
+    // With one replica per region, one of the two nodes in `eu` must forward the request to the other.
     let world = World::new(&[("eu", "eu-1"), ("eu", "eu-2"), ("us", "us-1")]);
     let more = format!(
         "[membership]\nreplicas_per_region = 1\n[telemetry]\ntrace_endpoint = 'http://{address}'\ntrace_ratio = 0.0\n"
@@ -91,7 +92,7 @@ async fn one_trace_leads_from_a_call_over_the_node_that_answers_it_to_another_re
         let mut sessions = nodes[node].sessions();
         async move { sessions.update(request).await.unwrap() }
     };
-    // Whatever is no traceparent changes no call.
+    // A malformed `traceparent` header does not affect the request.
     update(0, "00-zz-1").await;
     for node in [0, 1] {
         update(node, &format!("00-{TRACE}-{CALLER}-01")).await;
@@ -106,7 +107,7 @@ async fn one_trace_leads_from_a_call_over_the_node_that_answers_it_to_another_re
     until("applied in the other region", applied).await;
     until("told by both nodes", || async { of_trace().iter().any(|span| span.name == "forward") }).await;
     let spans = of_trace();
-    // From each span up to the client's own.
+    // Follow each `apply` span's parents up to the client's span.
     for span in spans.iter().filter(|span| span.name == "apply") {
         let mut at = span;
         while let Some(parent) = spans.iter().find(|other| other.id == at.parent) {

@@ -1,4 +1,4 @@
-//! Who may connect to whom, over real sockets and real TLS.
+//! Tests mutual TLS authentication and connection limits over real sockets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +37,7 @@ fn client() -> PeerIdentity {
 }
 
 impl World {
-    /// A node `eu-1` that serves health only.
+    /// Starts a server that has the identity of node `eu-1` and serves only the health service.
     async fn new(limits: TransportLimits) -> Self {
         Self::serving(Routes::new(tonic_health::server::health_reporter().1), limits).await
     }
@@ -125,7 +125,7 @@ async fn a_node_with_another_name_is_not_talked_to() {
 async fn a_certificate_of_another_cluster_is_told_so() {
     let world = World::new(TransportLimits::default()).await;
     let files = world.authority.issue("foreign", &["sojourn://prod/client/shop"]);
-    // A client that does not mind which cluster answers is needed to see the server's refusal.
+    // Only a client that does not check the server's cluster gets far enough to see the server's rejection.
     let error = Plain::new(&world, &files).check().await.unwrap_err();
     assert_eq!(error.code(), Code::Unauthenticated);
     assert!(
@@ -180,7 +180,7 @@ async fn refused_calls_do_not_cost_a_caller_its_connection() {
         [("sojourn://dev/client/shop", "NOT_READY"), ("sojourn://prod/client/shop", "BAD_CERTIFICATE")]
     {
         let channel = Plain::new(&world, &world.authority.issue(reason, &[uri])).channel;
-        // Long, so that the refusal overtakes the end of the request.
+        // The request is large, so that the rejection arrives before the request has been fully sent.
         let request = HealthCheckRequest { service: "a".repeat(40_000) };
         let call = |_| async { HealthClient::new(channel.clone()).check(request.clone()).await.unwrap_err() };
         for _ in 0..20 {
@@ -227,7 +227,8 @@ async fn clients_beyond_the_limit_are_refused_and_nodes_and_operators_are_not() 
     tokio::time::timeout(Duration::from_secs(20), has_room).await.unwrap();
 }
 
-/// A client with TLS of its own, which accepts any server that the authority signed.
+/// A client that uses rustls directly, and so accepts any server certificate signed by the CA without
+/// checking its identity.
 struct Plain {
     channel: tonic::transport::Channel,
 }
@@ -269,7 +270,7 @@ impl Plain {
     }
 }
 
-/// An error and its causes.
+/// Returns the messages of an error and all its sources.
 fn causes(error: &dyn std::error::Error) -> Vec<String> {
     std::iter::successors(Some(error), |error| error.source()).map(ToString::to_string).collect()
 }

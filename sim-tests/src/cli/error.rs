@@ -1,34 +1,34 @@
-//! What can go wrong on the command line, and the exit code of each kind.
+//! The CLI's errors and their exit codes.
 
 use std::io;
 use std::path::Path;
 
-/// A failed command. Exit codes: 1 something did not hold, 2 wrong use.
+/// The reason that a command failed. A failed check exits with code 1, and a usage or I/O error with code 2.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CliError {
-    /// The arguments or files cannot be used as they are.
+    /// The arguments or input files are invalid.
     #[error("{0}")]
     Usage(String),
-    /// Something did not hold; the particulars have been printed.
+    /// A check failed. For example, an invariant was violated or an injected bug was not detected.
     #[error("{0}")]
     Broken(String),
-    /// The operating system refused something.
+    /// A file could not be read or written.
     #[error("{what}: {source}")]
     Io {
-        /// What was tried.
+        /// A description of the failed operation, such as `cannot read plan.json`.
         what: String,
-        /// Why it failed.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
 
 impl CliError {
-    /// An operating system error about one file.
+    /// Creates an I/O error whose message consists of `action`, the path and the cause.
     pub(crate) fn file(what: &str, path: &Path, source: io::Error) -> Self {
         Self::Io { what: format!("{what} {}", path.display()), source }
     }
 
-    /// The process's exit code.
+    /// Returns the process exit code for this error.
     pub(crate) fn exit_code(&self) -> u8 {
         match self {
             Self::Broken(_) => 1,

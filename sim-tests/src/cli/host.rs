@@ -1,14 +1,14 @@
-//! The machine that simulations run on: its clock and its cores.
+//! The real clock and CPU count of the machine that runs the simulator.
 
 use std::time::Instant;
 
-/// Now, by the real clock.
+/// Returns the current time on the real clock, not the simulated one.
 #[allow(clippy::disallowed_methods, reason = "how long the simulator itself takes")]
 pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// How many threads run at the same time.
+/// Returns the number of threads that this machine can run in parallel.
 pub(crate) fn cores() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }

@@ -1,4 +1,4 @@
-//! The command line: arguments in, human text out.
+//! The `sojourn-sim` command-line interface.
 
 mod args;
 mod batch;
@@ -16,7 +16,7 @@ use clap::Parser;
 use self::args::{Cli, Command};
 use self::error::CliError;
 
-/// Runs the command line.
+/// Parses the arguments, runs the command, and returns the process's exit code.
 pub(crate) fn main() -> ExitCode {
     match run(Cli::parse().command) {
         Ok(()) => ExitCode::SUCCESS,

@@ -1,45 +1,45 @@
-//! What is printed.
+//! Prints lines and tables to standard output and standard error.
 
 use std::io::{self, Write};
 
-/// A line of the result, on standard output.
+/// Prints a line of a command's result to standard output.
 pub(crate) fn line(text: impl AsRef<str>) {
     print(&mut io::stdout().lock(), text.as_ref());
 }
 
-/// Lines of the result.
+/// Prints several lines of a command's result to standard output.
 pub(crate) fn lines(lines: impl IntoIterator<Item = String>) {
     lines.into_iter().for_each(line);
 }
 
-/// A note beside the result, on standard error.
+/// Prints a progress or error message to standard error.
 pub(crate) fn note(text: impl AsRef<str>) {
     print(&mut io::stderr().lock(), text.as_ref());
 }
 
 fn print(out: &mut impl Write, text: &str) {
-    // A reader that went away (`| head`) is no error of this command.
+    // Ignore write errors: the reader may have closed the pipe, as `| head` does.
     let _ = writeln!(out, "{text}");
 }
 
-/// Columns of text, as wide as their widest cell.
+/// A text table in which each column is as wide as its widest cell.
 #[derive(Debug)]
 pub(crate) struct Table {
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    /// A table with these headings.
+    /// Creates a table that has only a header row.
     pub(crate) fn new<const N: usize>(headings: [&str; N]) -> Self {
         Self { rows: vec![headings.map(str::to_owned).into()] }
     }
 
-    /// Adds a row.
+    /// Appends a row below the existing rows.
     pub(crate) fn row<const N: usize>(&mut self, cells: [String; N]) {
         self.rows.push(cells.into());
     }
 
-    /// The lines, without trailing blanks.
+    /// Renders the table as aligned lines without trailing spaces.
     pub(crate) fn render(&self) -> Vec<String> {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let width = |column: usize| {
@@ -53,7 +53,7 @@ impl Table {
         self.rows.iter().map(padded).collect()
     }
 
-    /// The same for a README.
+    /// Renders the table as lines of Markdown.
     #[cfg(any(test, feature = "planted-bugs"))]
     pub(crate) fn markdown(&self) -> Vec<String> {
         let line = |row: &Vec<String>| format!("| {} |", row.join(" | "));

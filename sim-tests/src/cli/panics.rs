@@ -1,4 +1,5 @@
-//! A panic of the product is a result, which is printed with its seed, and no noise in between.
+//! Suppresses the default panic output of simulation threads. Such a panic is a test result, which the CLI
+//! prints later with its seed.
 
 use std::cell::RefCell;
 use std::panic::{self, PanicHookInfo};
@@ -7,7 +8,7 @@ use sojourn_sim::{SIMULATION_THREAD, panic_message, played_here};
 
 use super::output::note;
 
-/// What has panicked in this thread.
+/// The panics that have occurred on the current thread.
 #[derive(Default)]
 struct Panics {
     first: Option<String>,
@@ -18,9 +19,10 @@ thread_local! {
     static PANICS: RefCell<Panics> = RefCell::default();
 }
 
-/// Prints nothing when a simulation panics once: its run ends with that. A second panic while
-/// the first one unwinds ends the whole process, so it is said which run it was. Every other
-/// thread's panic is a bug here.
+/// Installs a panic hook that prints nothing for the first panic of a simulation, which just ends that run.
+///
+/// A second panic during unwinding aborts the whole process, so the hook then prints which run caused it. A
+/// panic on any other thread is a bug in the simulator, and is printed as usual.
 pub(crate) fn silence() {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |info| {

@@ -1,4 +1,5 @@
-//! From arguments to a plan.
+//! Loads or generates the plan that the command-line arguments select, and formats the commands that replay a
+//! plan.
 
 use std::path::Path;
 
@@ -8,7 +9,7 @@ use sojourn_sim::{places, scenarios};
 use super::args::{self, PlanArgs};
 use super::error::CliError;
 
-/// The plan that the arguments name.
+/// Returns the plan that the arguments select: a plan file, or the plan generated from a seed.
 pub(crate) fn plan(args: &PlanArgs) -> Result<Plan, CliError> {
     check_version(args.plan_version.unwrap_or(PLAN_VERSION), "the seed is for")?;
     if let Some(path) = &args.plan {
@@ -20,13 +21,14 @@ pub(crate) fn plan(args: &PlanArgs) -> Result<Plan, CliError> {
     drawn(args.seed.unwrap_or_default(), level(args.level, scenario), scenario)
 }
 
-/// The level that the arguments name, or that of the scenario.
+/// Returns the requested level. Without one, returns the scenario's default level, or the core level if there
+/// is no scenario.
 pub(crate) fn level(asked: Option<args::Level>, scenario: Option<&str>) -> Level {
     let own = || scenario.map_or(Level::Core, scenarios::level_of);
     asked.map_or_else(own, Level::from)
 }
 
-/// The plan of a seed, drawn freely or for a scenario.
+/// Generates the plan for a seed, from the named scenario or else at random.
 pub(crate) fn drawn(seed: u64, level: Level, scenario: Option<&str>) -> Result<Plan, CliError> {
     let Some(name) = scenario else { return Ok(draw(seed, level)) };
     scenarios::find(name)?.plan(seed, level).map_err(|error| CliError::Usage(error.to_string()))
@@ -51,7 +53,7 @@ fn check_version(version: u32, what: &str) -> Result<(), CliError> {
     )))
 }
 
-/// The command that runs the plan of these arguments again.
+/// Returns the command that replays the plan selected by `args`.
 pub(crate) fn replay_command_of(args: &PlanArgs, plan: &Plan) -> String {
     match &args.plan {
         Some(path) => stored_replay_command(path, args.level.map(Level::from)),
@@ -59,13 +61,13 @@ pub(crate) fn replay_command_of(args: &PlanArgs, plan: &Plan) -> String {
     }
 }
 
-/// The command that runs a stored plan again; at the plan's own level if none is told.
+/// Returns the command that replays a plan file. If `level` is `None`, the replay uses the level in the file.
 pub(crate) fn stored_replay_command(path: &Path, level: Option<Level>) -> String {
     let level = level.map(|level| format!(" --level {}", level.name())).unwrap_or_default();
     format!("sojourn-sim replay --plan {}{level}", path.display())
 }
 
-/// The command that runs a seed again.
+/// Returns the command that replays a seed.
 pub(crate) fn replay_command(seed: u64, level: Level, scenario: Option<&str>) -> String {
     let level = level.name();
     let scenario = scenario.map(|name| format!(" --scenario {name}")).unwrap_or_default();

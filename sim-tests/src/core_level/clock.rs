@@ -1,4 +1,4 @@
-//! A node's clock: off from true time, drifting, and stepped by faults.
+//! A node's simulated clock, which can be offset from true time, drift and jump.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -9,16 +9,17 @@ use sojourn_node::env::Clock;
 use super::time::SimTime;
 use crate::record::EPOCH_MS;
 
-/// Outlives the node's restarts; faults turn it.
+/// A node's wall and monotonic clocks. Faults change the wall clock, and the changes persist across restarts.
 pub(super) struct NodeClock {
     time: SimTime,
     state: Mutex<State>,
-    /// A fault is on.
+    /// Whether a clock fault is active.
     disturbed: AtomicBool,
-    /// The wall was read while a fault was on.
+    /// Whether the node read the wall clock while the fault was active.
     read: AtomicBool,
 }
 
+/// How far a wall clock deviates from true time.
 #[derive(Clone, Copy)]
 struct State {
     offset_us: i64,
@@ -33,12 +34,12 @@ impl NodeClock {
         Self { time, state: Mutex::new(state), disturbed, read }
     }
 
-    /// Jumps.
+    /// Moves the wall clock by `by_ms` milliseconds. A negative value moves it backward.
     pub(super) fn step(&self, by_ms: i64) {
         self.state.lock().offset_us += by_ms * 1_000;
     }
 
-    /// Runs at another pace from now on; what it has gained or lost stays.
+    /// Sets the drift rate in parts per million. The offset accumulated so far remains.
     pub(super) fn drift(&self, ppm: i32) {
         let now_us = self.time.now_us();
         let mut state = self.state.lock();
@@ -47,29 +48,29 @@ impl NodeClock {
         state.drift_ppm = i64::from(ppm);
     }
 
-    /// Goes right again.
+    /// Sets the offset from true time and stops any drift.
     pub(super) fn set_offset_ms(&self, offset_ms: i64) {
         let mut state = self.state.lock();
         *state = State { offset_us: offset_ms * 1_000, drift_ppm: 0, drifts_since_us: 0 };
     }
 
-    /// Wall less true time.
+    /// Returns wall time minus true time, in milliseconds.
     pub(super) fn offset_ms(&self) -> i64 {
         self.state.lock().offset_at_us(self.time.now_us()) / 1_000
     }
 
-    /// Whether a fault turns the clock, so that reading it is noticed.
+    /// Marks a clock fault as started or ended, and resets the flag that records reads during the fault.
     pub(super) fn set_disturbed(&self, disturbed: bool) {
         self.disturbed.store(disturbed, Ordering::Relaxed);
         self.read.store(false, Ordering::Relaxed);
     }
 
-    /// Whether somebody has read the wall while a fault was on.
+    /// Returns whether the node read the wall clock during the current fault.
     pub(super) fn was_read(&self) -> bool {
         self.read.load(Ordering::Relaxed)
     }
 
-    /// The wall without that anybody notices.
+    /// Returns the wall time in Unix milliseconds, without counting as a read by the node.
     pub(super) fn look_ms(&self) -> u64 {
         let now_us = self.time.now_us();
         let wall_us = i64::try_from(EPOCH_MS * 1_000 + now_us).unwrap_or(i64::MAX);

@@ -1,4 +1,5 @@
-//! A node's coordinator as shipped, with the simulated network between it and the other replicas.
+//! Builds a node's production coordinator, and connects it to the other replicas through the simulated
+//! network.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -23,20 +24,21 @@ use super::node::{Running, Shared};
 use super::operations::SECRET;
 use super::world::World;
 
-/// So few that the made-up ids of a crowd exceed it.
+/// The lookup rate limit. It is low enough that the unknown IDs of an overload burst exceed it.
 const LOOKUPS_PER_SECOND_MAX: u32 = 20;
 
-/// Between two looks at how far a write has come.
+/// How often to check which replicas have a write, while waiting for them.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// The other replicas, as a node reaches them.
+/// Gives a node's coordinator access to the other replicas through the simulated network.
 struct Others {
     me: Weak<Mutex<World>>,
     shared: Arc<Shared>,
 }
 
 impl Others {
-    /// Looks at the node itself; a default if it does not run any more.
+    /// Calls the closure with the local node's state. Returns the default value if the node is no longer
+    /// running.
     fn look<T: Default>(&self, look: impl FnOnce(&Running) -> T) -> T {
         let Some(sim) = self.me.upgrade() else { return T::default() };
         let mut world = sim.lock();
@@ -114,7 +116,7 @@ impl Replicas for Others {
                 tokio::time::sleep(LOOK_AGAIN).await;
             }
         };
-        // In time or not: the caller gets what there is.
+        // A timeout is not an error: the caller gets the coverage reached so far.
         let _ = tokio::time::timeout(timeout, is_reached).await;
         self.coverage(partition, vector)
     }
@@ -125,7 +127,8 @@ impl Replicas for Others {
 }
 
 impl Running {
-    /// Which regions the node knows to hold all that a vector names.
+    /// Returns, for each region, whether this node knows that the region's replicas have all writes in
+    /// `vector`.
     pub(super) fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage {
         let shared = &self.shared;
         let is_here = covers(&shared.engine.vector(partition), vector);
@@ -140,7 +143,7 @@ impl Running {
 }
 
 impl World {
-    /// The coordinator of a node that is about to run.
+    /// Builds the coordinator for a node that is starting.
     pub(super) fn coordinator(&self, shared: &Arc<Shared>) -> Arc<Coordinator> {
         let Shared { engine, membership, env, .. } = &**shared;
         let others = Arc::new(Others { me: self.weak(), shared: shared.clone() });
@@ -156,7 +159,7 @@ impl World {
             PeerIdentity::Node { region, .. } => region.clone(),
             PeerIdentity::Client { .. } => String::new(),
         };
-        // Whether the node takes calls is told by the membership: see `serve`.
+        // This flag is always set, because `handle_request` derives readiness from the membership instead.
         let readiness = Arc::new(Readiness::default());
         readiness.set(true);
         Arc::new(Coordinator::new(CoordinatorParts {

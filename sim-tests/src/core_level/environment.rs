@@ -1,4 +1,4 @@
-//! The seams of one node.
+//! Builds the `Environment` (clock, randomness, network and task spawner) of a core-level node.
 
 use std::io;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use sojourn_node::env::{Connection, Environment, Listener, Network, SharedRng};
 use super::clock::NodeClock;
 use super::tasks::Tasks;
 
-/// Nothing at this level opens a socket.
+/// A `Network` that rejects every listen and connect, because the core level never opens a socket.
 struct NoNetwork;
 
 #[async_trait]

@@ -1,4 +1,4 @@
-//! Calls between nodes: single records, and whole partitions.
+//! Simulated RPCs between nodes, which fetch single records and transfer whole partitions.
 
 use std::future::Future;
 use std::sync::{Arc, Weak};
@@ -20,13 +20,13 @@ use super::node::{Shared, at_address};
 use super::world::World;
 use crate::plan::NodeId;
 
-/// How long no record must have become partial before all partial ones are tried again.
+/// If no record becomes partial for this long, the node retries all records that are still partial.
 const PARTIALS_RETRY: Duration = Duration::from_secs(1);
 
 type Me = Weak<Mutex<World>>;
 
-/// A message's way from one node to another; it waits as long as a cut is in
-/// between or the receiver is paused. None if the run is over.
+/// Waits until a message from one node arrives at another. The message is delayed for as long as a network
+/// partition blocks it or the receiver is paused. Returns `None` if the run has ended.
 async fn travel(me: &Me, from: NodeId, to: NodeId) -> Option<()> {
     loop {
         let (open, latency_us, healed) = {
@@ -49,7 +49,8 @@ async fn travel(me: &Me, from: NodeId, to: NodeId) -> Option<()> {
     }
 }
 
-/// Calls another node: `serve` runs there. None if it cannot be reached, refuses or dies meanwhile.
+/// Makes an RPC by running `serve` on the node of `replica`. Returns `None` if that node is down, rejects the
+/// caller or dies before it responds.
 async fn call<T: Send + 'static, Serve: Future<Output = Option<T>> + Send + 'static>(
     me: &Me,
     shared: &Shared,
@@ -68,6 +69,7 @@ async fn call<T: Send + 'static, Serve: Future<Output = Option<T>> + Send + 'sta
         let callee = world.machine(to)?.run.as_ref()?.shared.clone();
         check_caller(&callee.membership(), callee.me.replica, Some(&request), &shared.identity).ok()?;
         let served = serve(callee.clone());
+        // Run the handler as a task of the callee, so that it pauses and dies with that node.
         callee.env.spawn.spawn("call", Box::pin(async move { drop(send.send(served.await)) }));
     }
     let answer = receive.await.ok()??;
@@ -75,7 +77,7 @@ async fn call<T: Send + 'static, Serve: Future<Output = Option<T>> + Send + 'sta
     Some(answer)
 }
 
-/// Asks one replica for records, as the driver's `fetch_from`.
+/// Fetches records from one replica, like the replication driver's `fetch_from`.
 pub(super) async fn fetch_from(
     me: &Me,
     shared: &Shared,
@@ -94,7 +96,8 @@ pub(super) async fn fetch_from(
     read_answer(replica, &keys, response, |key| shared.engine.partition(&key)).ok()
 }
 
-/// Takes over all records of a partition from a peer; what they brought, none if it ended early.
+/// Transfers a partition's records from a peer. Returns the writes that the transfer delivered, or `None` if
+/// it was interrupted.
 async fn transfer(
     me: &Me,
     shared: &Shared,
@@ -104,6 +107,7 @@ async fn transfer(
     let mut incoming = TransferIn::new(&*shared.engine, partition);
     let mut request = incoming.sketch(shared.env.rng.with(|rng| rng.random())).await.ok()?;
     let stall = Duration::from_millis(shared.config.transfer_stall_ms);
+    // Each chunk is a separate RPC, so the sender's stream state is passed back and forth with the chunks.
     let mut outgoing = None;
     loop {
         let chunk_bytes_max = shared.config.transfer_chunk_bytes_max;
@@ -115,7 +119,7 @@ async fn transfer(
                 Some((life, transfer)) => (life, transfer),
                 None => (callee.life, TransferOut::new(replica, partition, chunk_bytes_max)),
             };
-            // The stream does not outlive its sender.
+            // A stream does not survive a restart of its sender.
             if life != callee.life {
                 return None;
             }
@@ -136,7 +140,7 @@ async fn transfer(
 }
 
 impl World {
-    /// The core wants a partition from a peer.
+    /// Starts the partition transfer that the replication core requested, and reports its end to the core.
     pub(super) fn start_transfer(&mut self, at: (NodeId, u64), from: ReplicaId, partition: Partition) {
         let me = self.weak();
         let Some(run) = self.running(at) else { return };
@@ -153,7 +157,8 @@ impl World {
         );
     }
 
-    /// The core is about to release partitions, and wants their records compared with a replica's.
+    /// Starts comparing the records of `partitions` with another replica's. The replication core requests
+    /// this before it releases the partitions.
     pub(super) fn compare_records(&mut self, at: (NodeId, u64), partitions: Vec<Partition>) {
         let me = self.weak();
         let Some(run) = self.running(at) else { return };
@@ -171,7 +176,7 @@ impl World {
         );
     }
 
-    /// Keeps completing the records of which a node has only fragments.
+    /// Spawns the task that fetches the full state of records for which the node has only fragments.
     pub(super) fn complete_partials(&self, shared: &Arc<Shared>) {
         let me = self.weak();
         let spawn = shared.env.spawn.clone();
@@ -179,7 +184,7 @@ impl World {
         spawn.spawn("replication.partials", Box::pin(complete_partials(me, shared)));
     }
 
-    /// Keeps ending the sessions that lay idle.
+    /// Spawns the task that lapses idle sessions.
     pub(super) fn lapse(&self, shared: &Arc<Shared>) {
         let me = self.weak();
         let spawn = shared.env.spawn.clone();
@@ -214,7 +219,7 @@ async fn complete_partials(me: Me, shared: Arc<Shared>) {
     }
 }
 
-/// As the driver's task.
+/// Lapses idle sessions until the run ends, like the replication driver's lapse task.
 async fn lapse(me: Me, shared: Arc<Shared>) {
     let mut idle = Replica::idle_keys(&*shared.engine);
     let replica = shared.me.replica;
@@ -233,7 +238,8 @@ async fn lapse(me: Me, shared: Arc<Shared>) {
     }
 }
 
-/// False while replicas are compared: then none is to change.
+/// Sets the node's `is_lapsing` flag. Returns `false` without setting it once the comparison phase has begun,
+/// because replicas must not change then.
 fn set_lapsing(me: &Me, shared: &Shared, lapsing: bool) -> bool {
     let Some(sim) = me.upgrade() else { return false };
     let mut world = sim.lock();
@@ -246,7 +252,8 @@ fn set_lapsing(me: &Me, shared: &Shared, lapsing: bool) -> bool {
     true
 }
 
-/// Asks the connected replicas for full states, as the driver's `complete`.
+/// Fetches the full states of `keys` from the connected replicas, like the replication driver's `complete`.
+/// Returns the keys that are still missing and the replicas that responded.
 async fn complete_at(
     me: &Me,
     shared: &Shared,
@@ -261,7 +268,8 @@ async fn complete_at(
 }
 
 impl World {
-    /// The node holds all that it needs for a layout: it tells the membership.
+    /// Reports to the membership that the node has all the data for a layout version. Does nothing if a
+    /// report is already in flight.
     pub(super) fn report_synced(
         &mut self,
         at: (NodeId, u64),
@@ -290,6 +298,8 @@ impl World {
     }
 }
 
+/// Completes all partial records, persists them, and proposes `Change::Synced`. Returns `None` if any step
+/// fails.
 async fn try_report(me: &Me, shared: &Shared, layout_version: u64, partitions: &[Partition]) -> Option<()> {
     let replica = shared.me.replica;
     for partition in partitions {

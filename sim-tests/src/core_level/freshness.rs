@@ -1,4 +1,4 @@
-//! What nodes say of how old the revocations are that they go by.
+//! Records the revocation lag that nodes report, for invariant I13.
 
 use sojourn_node::session::Partition;
 
@@ -7,7 +7,8 @@ use crate::plan::{NodeId, SessionId};
 use crate::record::{Happening, RegionFreshness};
 
 impl World {
-    /// Tells how fresh a node is that shows a session live, as its API would of one without a principal.
+    /// Records how up to date `node` claims to be with each region when it serves `session` as live. The API
+    /// reports the same values for a session without a principal.
     pub(super) fn tell_freshness(&mut self, node: NodeId, session: SessionId) {
         let partition = self.sessions.partition(session);
         let now = self.time.elapsed();
@@ -23,7 +24,8 @@ impl World {
         self.record(Happening::Fresh { node, session, regions });
     }
 
-    /// The replicas of a region, as a node knows them.
+    /// Returns the nodes that replicate `partition` in `region`, according to `node`'s view of the
+    /// membership.
     pub(super) fn replicas(&self, node: NodeId, partition: Partition, region: &str) -> Vec<NodeId> {
         let run = self.nodes.get(usize::from(node.0)).and_then(|machine| machine.run.as_ref());
         let Some(membership) = run.map(|run| run.shared.membership()) else { return Vec::new() };

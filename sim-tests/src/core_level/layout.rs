@@ -1,21 +1,21 @@
-//! What follows from the cluster's state: the membership that nodes see, and who holds what.
+//! Queries on the cluster state: which replicas serve a partition, and which nodes were removed.
 
 use sojourn_node::membership::{ClusterState, Membership, NodeState};
 use sojourn_node::session::{Partition, ReplicaId};
 
-/// Whether a node serves a partition to clients.
+/// Returns whether `replica` serves client reads of `partition`.
 pub(super) fn serves(membership: &Membership, replica: ReplicaId, partition: Partition) -> bool {
     let Some(regions) = membership.layout.read_replicas(partition) else { return false };
     regions.values().any(|replicas| replicas.contains(&replica))
 }
 
-/// The replicas that serve a partition, region by region.
+/// Returns the replicas that serve `partition`, ordered by region.
 pub(super) fn serving(membership: &Membership, partition: Partition) -> Vec<ReplicaId> {
     let regions = membership.layout.read_replicas(partition);
     regions.into_iter().flat_map(|regions| regions.values().flatten().copied()).collect()
 }
 
-/// Whether a change of the layout is under way.
+/// Returns whether a layout change is in progress.
 pub(super) fn is_changing(membership: &Membership) -> bool {
     membership.layout.next.is_some()
 }
@@ -24,5 +24,5 @@ pub(super) fn is_removed(state: &ClusterState, replica: ReplicaId) -> bool {
     state.nodes.get(&replica).is_some_and(|node| node.state == NodeState::Removed)
 }
 
-/// The state of members that are gone for good.
+/// The state of a member that was permanently removed.
 pub(super) const GONE: NodeState = NodeState::Removed;

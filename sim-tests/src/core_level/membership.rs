@@ -1,8 +1,7 @@
-//! Stands in for Raft: one committed log of the cluster's states.
+//! Replaces Raft with a single committed log of cluster states.
 //!
-//! A change is committed only while a voter sees most of the voters, and reaches
-//! each node with the network's delay, if it can be reached at all. What a change
-//! does is the shipped `ClusterState::apply`.
+//! A change is committed only while some voter can reach a majority of the voters. It then arrives at each
+//! reachable node after the network latency. The production `ClusterState::apply` applies each change.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,22 +23,23 @@ const INTERVAL_US: u64 = 250_000;
 const VOTERS_MAX: u32 = 5;
 const PROPOSE_TIMEOUT_US: u64 = 10_000_000;
 
+/// A membership change that is waiting to be committed.
 struct Proposal {
-    /// None: an operator, who reaches every node.
+    /// The proposing node, or `None` for an operator, who can reach every node.
     from: Option<NodeId>,
     change: Change,
     answer: oneshot::Sender<ChangeOutcome>,
     until_us: u64,
 }
 
-/// The log, and what waits to be committed.
+/// The committed cluster state and the pending proposals.
 #[derive(Default)]
 pub(super) struct Raft {
     committed: Arc<ClusterState>,
-    /// What nodes see that know the committed state; none until it is asked for.
+    /// The `Membership` derived from `committed`, computed on first use.
     view: Option<Arc<Membership>>,
     proposals: Vec<Proposal>,
-    /// Replicas that were ever removed, which is for good, whatever the state says later.
+    /// Every replica that was ever removed. Removal is permanent, whatever a later state says.
     removed: BTreeSet<ReplicaId>,
 }
 
@@ -48,13 +48,13 @@ impl Raft {
         self.committed.clone()
     }
 
-    /// What a node sees that knows the committed state.
+    /// Returns the membership as a fully up-to-date node sees it.
     pub(super) fn view(&mut self) -> Arc<Membership> {
         let committed = &self.committed;
         self.view.get_or_insert_with(|| Arc::new(Membership::from(&**committed))).clone()
     }
 
-    /// Lets a node of the start in.
+    /// Adds one of the plan's initial nodes as an active member. The first node bootstraps the cluster.
     pub(super) fn admit(&mut self, shape: &Shape, node: Candidate) {
         let change = if self.committed.is_founded() {
             Change::Join(node)
@@ -67,7 +67,8 @@ impl Raft {
         }
     }
 
-    /// All that must sync for the first layouts say that they have.
+    /// Commits `Change::Synced` for every replica that a pending layout waits for, so that the run starts
+    /// without rebalancing.
     pub(super) fn settle(&mut self) {
         while let Some(next) = self.committed.layout().next {
             let Some(replica) = next.unsynced.first().copied() else { return };
@@ -75,6 +76,7 @@ impl Raft {
         }
     }
 
+    /// Applies a change to the committed state. The epoch increases only if the state changed.
     fn commit(&mut self, change: &Change) -> ChangeOutcome {
         let change = change.settled(&self.committed.nodes);
         let (mut state, outcome) = (*self.committed).clone().apply(&change);
@@ -89,19 +91,20 @@ impl Raft {
         outcome
     }
 
-    /// Whether a replica was ever removed.
+    /// Returns whether `replica` was ever removed from the cluster.
     pub(super) fn has_removed(&self, replica: ReplicaId) -> bool {
         self.removed.contains(&replica)
     }
 
-    /// The machine of a node, by its address.
+    /// Returns the simulated node at `replica`'s committed address.
     pub(super) fn machine_of(&self, replica: ReplicaId) -> Option<NodeId> {
         at_address(&self.committed.nodes.get(&replica)?.address)
     }
 }
 
 impl World {
-    /// Asks for a change; the answer never comes if it cannot be committed in time.
+    /// Proposes a membership change. The returned channel closes without an outcome if the change is not
+    /// committed within `PROPOSE_TIMEOUT_US`.
     pub(super) fn propose(
         &mut self,
         from: Option<NodeId>,
@@ -113,7 +116,8 @@ impl World {
         outcome
     }
 
-    /// Commits what can be committed and tells nodes of it, again and again.
+    /// Commits the proposals that can reach the leader, sends the committed state to the nodes, and schedules
+    /// the next tick.
     pub(super) fn keep_membership(&mut self) {
         self.after_us(INTERVAL_US, World::keep_membership);
         let now_us = self.now_us();
@@ -134,7 +138,7 @@ impl World {
         self.spread(leader);
     }
 
-    /// A voter that sees most voters, itself included.
+    /// Returns the first running voter that can reach a majority of the voters, counting itself.
     fn leader(&mut self) -> Option<NodeId> {
         let voters = desired_voters(&self.raft.committed.nodes, VOTERS_MAX);
         let machines: Vec<NodeId> = voters.iter().filter_map(|voter| self.raft.machine_of(*voter)).collect();
@@ -150,7 +154,7 @@ impl World {
         up.iter().copied().find(sees_most)
     }
 
-    /// A joining node that knows the whole log becomes active.
+    /// Activates at most one joining node that has caught up with the log and can reach the leader.
     fn activate(&mut self, leader: NodeId) {
         let state = self.raft.committed();
         let joining = state.nodes.values().filter(|node| node.state == Member::Joining);
@@ -164,6 +168,7 @@ impl World {
         }
     }
 
+    /// Sends the committed state to every running node that is behind and can reach the leader.
     fn spread(&mut self, leader: NodeId) {
         let (state, view) = (self.raft.committed(), self.raft.view());
         let behind: Vec<(NodeId, u64)> = self
@@ -182,7 +187,7 @@ impl World {
         }
     }
 
-    /// A node hears of a newer membership.
+    /// Applies a committed cluster state on a node, unless the node already has that epoch or a later one.
     fn learn(&mut self, at: (NodeId, u64), state: Arc<ClusterState>, membership: Arc<Membership>) {
         let Some(machine) = self.machine(at.0) else { return };
         if machine.known.as_ref().is_some_and(|known| known.epoch >= state.epoch) {
@@ -200,7 +205,8 @@ impl World {
         self.follow_membership(at);
     }
 
-    /// Tells whether a node takes calls.
+    /// Sets a node's state to `Up` or `Unready`, based on its membership state, disk health and clock. A
+    /// paused node keeps its state.
     pub(super) fn show_state(&mut self, node: NodeId) {
         let Some(run) = self.machine(node).and_then(|machine| machine.run.as_ref()) else { return };
         let ready = run.shared.membership().takes_calls(run.shared.me.replica);

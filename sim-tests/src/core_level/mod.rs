@@ -1,11 +1,10 @@
-//! The core level: the shipped engine and the shipped pure cores of many nodes in
-//! one thread, on a discrete-event network.
+//! The core level: runs the production engine and pure cores of many nodes in one thread, on a discrete-event
+//! network.
 //!
-//! Each node has a real engine with its workers on a simulated disk and clock. The
-//! replication core, the batch codecs, the checks of callers, the layout and the
-//! membership's `apply` are the shipped ones; the shell around them carries out
-//! their effects as the node's driver does, but over [`links`] in place of gRPC.
-//! Raft is stood in for by one committed log ([`membership`]).
+//! Each node has a real engine, whose workers use a simulated disk and clock. The replication core, the batch
+//! codecs, the peer authentication checks, the layout and the membership's `apply` are production code. The
+//! simulator executes their effects as the node's driver does, but over [`links`] instead of gRPC. A single
+//! committed log replaces Raft ([`membership`]).
 
 mod clock;
 mod coordinator;
@@ -37,17 +36,20 @@ use crate::plan::Plan;
 use crate::record::{Outcome, Recorder};
 use crate::run::RunError;
 
-/// Runs a plan.
+/// Runs a plan at the core level and returns its outcome.
 pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<Outcome, RunError> {
+    // With a paused clock, tokio jumps to the next timer as soon as all tasks are idle. The seed makes
+    // `select!` deterministic.
     let seed = RngSeed::from_bytes(&plan.seed.to_le_bytes());
     let runtime = Builder::new_current_thread().enable_time().start_paused(true).rng_seed(seed).build();
     let runtime = runtime.map_err(|error| RunError(error.to_string()))?;
     let outcome = runtime.block_on(run_world(plan, recorder));
-    // Tasks that are left must not outlive the run.
+    // Drop the remaining tasks, so that none outlives the run.
     drop(runtime);
     outcome
 }
 
+/// Bootstraps the cluster, and then runs the phases concurrently with the event loop.
 async fn run_world(plan: &Plan, recorder: Recorder) -> Result<Outcome, RunError> {
     let sim = World::new(plan, recorder);
     {

@@ -1,4 +1,4 @@
-//! Who can reach whom, and how long it takes.
+//! The simulated network: reachability and latency between nodes.
 
 use std::sync::Arc;
 
@@ -8,29 +8,29 @@ use tokio::sync::Notify;
 use super::world::World;
 use crate::plan::{Cut, Latency, NodeId, Plan};
 
-/// A way from one node to another.
+/// Whether messages from one node currently reach another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Path {
-    /// Messages pass.
+    /// Messages are delivered.
     Open,
-    /// This fault holds them up.
+    /// The fault with index `fault` drops or delays the messages.
     Blocked { fault: usize, cut: Cut },
 }
 
-/// Between whom messages do not pass.
+/// The nodes between which a network partition blocks messages.
 #[derive(Clone, Debug)]
 pub(super) enum Between {
-    /// A region and all others.
+    /// Separates the region with this index from all other regions.
     Region(usize),
-    /// These nodes and all others.
+    /// Separates the listed nodes from all other nodes.
     Sides(Vec<NodeId>),
-    /// These nodes and all others, but for one that both sides see.
+    /// Separates `left` from all other nodes, except that both sides can still reach `bridge`.
     Halves { bridge: NodeId, left: Vec<NodeId> },
-    /// From one node to another.
+    /// Blocks only the messages that `from` sends to `to`.
     One { from: NodeId, to: NodeId },
 }
 
-/// What is wrong with the network, each with the fault that made it so.
+/// The effect of a fault on the network.
 #[derive(Clone, Debug)]
 pub(super) enum Trouble {
     Cut(Between, Cut),
@@ -40,14 +40,15 @@ pub(super) enum Trouble {
     Delay { extra_ms: u64 },
 }
 
-/// The network.
+/// The network's topology, latencies and active faults.
 pub(super) struct Network {
-    /// By node.
+    /// The region index of each node, indexed by node ID.
     pub(super) regions: Vec<usize>,
     lan: Latency,
     wan: Latency,
+    /// The active network faults, each with its index in the plan.
     troubles: Vec<(usize, Trouble)>,
-    /// Told whenever a trouble ends.
+    /// Notified when blocked messages may be able to proceed: a fault ended, or a node resumed or stopped.
     pub(super) healed: Arc<Notify>,
 }
 
@@ -90,12 +91,13 @@ impl Network {
         blocked.unwrap_or(Path::Open)
     }
 
-    /// Both ways are open.
+    /// Returns whether messages pass between two nodes in both directions.
     pub(super) fn sees(&self, one: NodeId, other: NodeId) -> bool {
         self.path(one, other) == Path::Open && self.path(other, one) == Path::Open
     }
 
-    /// How long a message takes, and which fault made that longer.
+    /// Samples a message's latency in microseconds. Also returns the index of the delay fault that increased
+    /// it, if any.
     pub(super) fn latency_us(&self, from: NodeId, to: NodeId, rng: &mut StdRng) -> (u64, Option<usize>) {
         if !self.is_remote(from, to) {
             return (draw(self.lan, rng), None);
@@ -111,12 +113,13 @@ impl Network {
         (latency_us, slowed)
     }
 
-    /// Between a client and a node of its region.
+    /// Samples the latency between a client and a node in the same region, in microseconds.
     pub(super) fn client_latency_us(&self, rng: &mut StdRng) -> u64 {
         draw(self.lan, rng)
     }
 
-    /// The first trouble that `pick` knows and that strikes now, with the fault's number.
+    /// Decides randomly whether an active fault hits a message, and returns the index of the first fault that
+    /// does. `permille_of` selects the relevant faults and returns their probability.
     pub(super) fn strikes(&self, rng: &mut StdRng, pick: impl Fn(&Trouble) -> Option<u16>) -> Option<usize> {
         let struck = self.troubles.iter().find(|(_, trouble)| {
             pick(trouble).is_some_and(|permille| rng.random_range(0..1_000) < u32::from(permille))
@@ -130,7 +133,7 @@ fn draw(latency: Latency, rng: &mut StdRng) -> u64 {
 }
 
 impl World {
-    /// How long a message takes now.
+    /// Samples a message's latency in microseconds, and marks a delay fault that increased it as observed.
     pub(super) fn latency_us(&mut self, from: NodeId, to: NodeId) -> u64 {
         let (latency_us, slowed) = self.network.latency_us(from, to, &mut self.rng);
         if let Some(fault) = slowed {

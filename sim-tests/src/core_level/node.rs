@@ -1,4 +1,4 @@
-//! A node: a machine that outlives its starts, and what runs on it.
+//! A simulated node: the machine, which persists across restarts, and the process that runs on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,66 +25,69 @@ use sojourn_node::env::Rng;
 
 pub(super) const CLUSTER: &str = "sim";
 
-/// Something a paused node does when it goes on.
+/// An action that a paused node runs when it resumes.
 pub(super) type Deferred = Box<dyn FnOnce(&mut World) + Send>;
 
-/// A machine.
+/// The state of a simulated node that persists across restarts, such as its disk and clock.
 pub(super) struct Machine {
     pub(super) id: NodeId,
     pub(super) name: String,
-    /// The region's place in the plan.
+    /// The index of the node's region in the plan.
     pub(super) region: usize,
     pub(super) region_name: String,
     pub(super) zone: String,
     pub(super) disk: SimDisk,
-    /// Raft's part of the disk: what the node knows of the membership.
+    /// The latest cluster state that the node has received. It stands in for the Raft data on the node's
+    /// disk.
     pub(super) known: Option<Arc<ClusterState>>,
     pub(super) clock: Arc<NodeClock>,
     pub(super) timing: Arc<DiskTiming>,
-    /// Counts starts and stops.
+    /// Increases with every start and stop, so that events for an earlier process can be ignored.
     pub(super) life: u64,
     pub(super) tasks: Tasks,
     pub(super) paused: bool,
     pub(super) deferred: Vec<Deferred>,
     pub(super) run: Option<Running>,
     pub(super) state: NodeState,
-    /// Gone for good: never started again.
+    /// Whether the node is permanently gone and must never start again.
     pub(super) retired: bool,
-    /// It must not be let in: a removed node's, a copied or a foreign disk.
+    /// Whether the cluster must reject this node, because its disk was wiped or cloned.
     pub(super) fenced: bool,
 }
 
-/// What runs on a machine that is up.
+/// The in-memory state of a running node. It is lost when the process stops.
 pub(super) struct Running {
     pub(super) shared: Arc<Shared>,
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) core: Core,
     pub(super) view: watch::Sender<Arc<Membership>>,
-    /// A report to the membership is under way.
+    /// Whether a `Change::Synced` report to the membership is in flight.
     pub(super) reporting: bool,
-    /// It asks about sessions that lay idle.
+    /// Whether the node is asking other replicas about idle sessions in order to lapse them.
     pub(super) lapsing: bool,
     pub(super) rng: StdRng,
     pub(super) links: BTreeMap<sojourn_node::session::ReplicaId, OpenLink>,
     pub(super) links_opened: u64,
-    /// The most that it buffered for one peer right after a write since the last look, in bytes.
+    /// The peak number of bytes buffered for any one peer. It is measured after each write, and reset at each
+    /// sample.
     pub(super) buffered_bytes_max: u64,
-    /// Peers whose link this node has accepted, so that it does not dial them until that link ends.
+    /// Peers that opened the current link to this node. This node does not dial them until that link closes.
     pub(super) accepted: BTreeSet<sojourn_node::session::ReplicaId>,
-    /// Peers that this node dials, with the wait before the next attempt, in milliseconds.
+    /// The peers that this node dials, each with the backoff before its next attempt, in milliseconds.
     pub(super) dialled: BTreeMap<sojourn_node::session::ReplicaId, u64>,
 }
 
-/// A link that is open: its number for the core, and the connection's end.
+/// An open replication link: its ID in the replication core, and this node's end of the connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OpenLink {
     pub(super) id: u64,
     pub(super) conn: u64,
+    /// The index of this node's end of the connection: 0 if it dialed, and 1 if it accepted.
     pub(super) side: usize,
     pub(super) origin: LinkOrigin,
 }
 
-/// What the tasks of a running node share.
+/// The identity and handles that all tasks of a running node share.
 pub(super) struct Shared {
     pub(super) node: NodeId,
     pub(super) life: u64,
@@ -98,7 +101,7 @@ pub(super) struct Shared {
 }
 
 impl Running {
-    /// The most that it buffers for one peer now.
+    /// Returns the size of the largest per-peer buffer, in bytes.
     pub(super) fn buffered_bytes(&self) -> u64 {
         let engine = &self.shared.engine;
         let peers = self.core.peers(self.shared.env.clock.monotonic(), &**engine);
@@ -111,12 +114,14 @@ impl Shared {
         self.membership.borrow().clone()
     }
 
+    /// Returns the node ID and generation, which together identify this process.
     pub(super) fn at(&self) -> (NodeId, u64) {
         (self.node, self.life)
     }
 }
 
 impl Machine {
+    /// Returns the node ID and generation, which together identify the current process.
     pub(super) fn at(&self) -> (NodeId, u64) {
         (self.id, self.life)
     }
@@ -142,18 +147,18 @@ impl Machine {
     }
 }
 
-/// Where a node is reached.
+/// Returns the network address of a node.
 pub(super) fn address(node: NodeId) -> String {
     format!("node-{}:7000", node.0)
 }
 
-/// Who is reached at an address.
+/// Parses the node ID from an address that `node_address` returned.
 pub(super) fn at_address(address: &str) -> Option<NodeId> {
     address.strip_prefix("node-")?.strip_suffix(":7000")?.parse().ok().map(NodeId)
 }
 
 impl World {
-    /// Sets a machine up, with an empty disk.
+    /// Adds a stopped machine with an empty disk and a clock offset of `offset_ms`.
     pub(super) fn add_machine(&mut self, region: usize, offset_ms: i64) -> NodeId {
         let id = NodeId(u16::try_from(self.nodes.len()).unwrap_or(u16::MAX));
         let timing = DiskTiming::new(self.plan.shape.sync_us, seed_of(&self.plan, &format!("disk {id}")));
@@ -182,12 +187,13 @@ impl World {
         id
     }
 
+    /// Returns a node's in-memory state, or `None` if the process with this generation is not running.
     pub(super) fn running(&mut self, (node, life): (NodeId, u64)) -> Option<&mut Running> {
         let machine = self.machine(node).filter(|machine| machine.life == life)?;
         machine.run.as_mut()
     }
 
-    /// The environment of a node's next life, with a task group of its own.
+    /// Starts a node's next generation with a new task group, and returns its environment.
     pub(super) fn new_life(&mut self, node: NodeId) -> Option<Environment> {
         let label = format!("{node} life {}", self.machine(node)?.life + 1);
         let seed = seed_of(&self.plan, &label);
@@ -207,7 +213,7 @@ impl World {
         }
     }
 
-    /// Ends everything that runs on a machine, at once and without a word to anybody.
+    /// Stops all tasks of a machine immediately, without notifying its peers.
     fn stop(&mut self, node: NodeId, state: NodeState) {
         let Some(machine) = self.machine(node) else { return };
         machine.tasks.kill();
@@ -219,7 +225,8 @@ impl World {
         self.network.healed.notify_waiters();
     }
 
-    /// Cuts a machine's power.
+    /// Simulates a power loss, which discards unsynced data. With `torn`, the disk may keep a part of that
+    /// data.
     pub(super) fn cut_power(&mut self, node: NodeId, torn: bool) {
         let crash = if torn { Crash::Torn { seed: self.rng.random() } } else { Crash::Clean };
         let Some(machine) = self.machine(node) else { return };
@@ -231,7 +238,8 @@ impl World {
         }
     }
 
-    /// Kills a machine's process: what its disk was given stays, what it was not given is gone.
+    /// Kills a machine's process. The disk keeps everything written to it, but writes still buffered in
+    /// memory are lost.
     pub(super) fn kill(&mut self, node: NodeId) {
         let Some(machine) = self.machine(node) else { return };
         let was_up = machine.run.is_some();
@@ -242,13 +250,13 @@ impl World {
         }
     }
 
-    /// The node ends itself, or is refused.
+    /// Closes a node's connections and stops it, as when it exits or the cluster rejects it.
     pub(super) fn end_node(&mut self, node: NodeId, state: NodeState) {
         self.hang_up(node);
         self.stop(node, state);
     }
 
-    /// Stops a node in order, then starts it again.
+    /// Shuts a node down gracefully, and then starts it again.
     pub(super) fn restart(&mut self, node: NodeId) {
         let Some(run) = self.machine(node).and_then(|machine| machine.run.take()) else { return };
         self.hang_up(node);

@@ -1,4 +1,4 @@
-//! Looks into every node, again and again.
+//! Periodically samples every node and probes its sessions, so that the invariants can be checked.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -20,17 +20,17 @@ use crate::record::{Happening, LOST_RECORD, Sample, Shown};
 
 const INTERVAL_US: u64 = 500_000;
 
-/// Each session is looked at in one of so many rounds.
+/// Each session is probed once in this many observation rounds.
 const ROUNDS: u32 = 4;
 
-/// Counts rounds.
+/// The state that the observer keeps between observation rounds.
 #[derive(Default)]
 pub(super) struct Observer {
     round: u32,
     turn: usize,
-    /// What each node took the membership to be when it was last looked at, with its hash.
+    /// Each node's membership at its last sample, with the cached hash.
     memberships: BTreeMap<NodeId, (Arc<Membership>, u64)>,
-    /// What was asked for the comparison, and whether any look has told it.
+    /// The probes of the comparison phase, and whether each has produced a result.
     compared: BTreeMap<(NodeId, SessionId), bool>,
 }
 
@@ -48,7 +48,7 @@ impl Observer {
 }
 
 impl World {
-    /// Looks at every node that runs, and again later.
+    /// Runs one observation round on all running nodes, and schedules the next round.
     pub(super) fn keep_observing(&mut self) {
         self.after_us(INTERVAL_US, World::keep_observing);
         self.observer.round += 1;
@@ -63,12 +63,13 @@ impl World {
         }
     }
 
-    /// Clients take the replicas of a region in turn.
+    /// Returns the next value of the counter that spreads client requests over a region's replicas.
     pub(super) fn next_turn(&mut self) -> usize {
         self.observer.turn += 1;
         self.observer.turn
     }
 
+    /// Returns the nodes that are running and not paused.
     pub(super) fn up(&self) -> Vec<NodeId> {
         self.nodes.iter().filter(|machine| machine.is_up()).map(|machine| machine.id).collect()
     }
@@ -95,13 +96,15 @@ impl World {
         self.record(Happening::Sampled { node, sample });
     }
 
-    /// A session that a node holds and has not told since replicas are compared, though it was asked.
+    /// Returns a node and session whose probe in the comparison phase has produced no result, if there is
+    /// one.
     pub(super) fn unread(&self) -> Option<(NodeId, SessionId)> {
         let mut compared = self.observer.compared.iter();
         compared.find(|(_, is_told)| !**is_told).map(|(asked, _)| *asked)
     }
 
-    /// Looks at a session on a node, if it holds it and has it in memory.
+    /// Records the state of `session` on `node`, if the node serves the session's partition. A session that
+    /// is not in memory is read from disk asynchronously.
     pub(super) fn probe(&mut self, node: NodeId, session: SessionId) {
         let key = Sessions::key(session);
         let Some((machine, run)) = self.nodes.get(usize::from(node.0)).and_then(with_run) else { return };
@@ -123,6 +126,8 @@ impl World {
         };
         let now_ms = machine.clock.look_ms();
         let (mut shown, hash) = judge(record.as_ref().map(|record| &record.state), now_ms);
+        // A record that looks live can still be invalid, for example after a global logout. The coordinator
+        // decides that, and returns an error if it must load something first.
         if let (Shown::Live(_), Some(record)) = (&shown, &record) {
             match run.coordinator.inspect(key, &record.state, now_ms, &Progress::default()) {
                 Ok(Some(_)) => shown = Shown::Revoked,
@@ -137,7 +142,7 @@ impl World {
         }
     }
 
-    /// Looks at a session that is on a node's disk only.
+    /// Probes a session whose record, policy or principal must first be read from disk.
     fn probe_cold(&mut self, node: NodeId, session: SessionId, key: Key) {
         let Some(run) = self.machine(node).and_then(|machine| machine.run.as_ref()) else { return };
         let (at, engine, coordinator) = (run.shared.at(), run.shared.engine.clone(), run.coordinator.clone());
@@ -154,10 +159,10 @@ impl World {
         self.run_at(at, read, move |world, read| {
             let Some((state, is_ended)) = read else { return };
             if world.has_changed(node, key, state.as_ref()) {
-                // Written while the disk was asked: the next look tells.
+                // The record changed during the disk read. Leave it to the next probe.
                 return;
             }
-            // The disk may be slow: what was live when it was asked may be over by now.
+            // Read the clock again, because the session may have expired during a slow disk read.
             let now_ms = world.machine(node).map_or(0, |machine| machine.clock.look_ms());
             let (mut shown, hash) = judge(state.as_ref(), now_ms);
             if is_ended && matches!(shown, Shown::Live(_)) {
@@ -167,7 +172,7 @@ impl World {
         });
     }
 
-    /// Whether a node holds another state in memory by now than a look has found.
+    /// Returns whether the record in `node`'s memory now differs from `probed_state`.
     fn has_changed(&self, node: NodeId, key: Key, found: Option<&bytes::Bytes>) -> bool {
         let run = self.nodes.get(usize::from(node.0)).and_then(with_run).map(|(_, run)| run);
         let now = run.and_then(|run| run.shared.engine.try_read(key));
@@ -191,6 +196,8 @@ fn with_run(machine: &Machine) -> Option<(&Machine, &super::node::Running)> {
     Some((machine, machine.run.as_ref()?))
 }
 
+/// Returns what a reader would observe in a record, and the record's hash. The hash is 0 only for a missing
+/// record.
 fn judge(state: Option<&bytes::Bytes>, now_ms: u64) -> (Shown, u128) {
     match state {
         None => (Shown::Absent, 0),

@@ -1,4 +1,4 @@
-//! Chaos, heal, liveness, comparison.
+//! The phases of a core-level run: chaos, heal, liveness and comparison.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -19,21 +19,21 @@ use crate::plan::{NodeId, SessionId};
 use crate::record::{Happening, IdName, Phase};
 use crate::run::RunError;
 
-/// How long the cluster may take to come up.
+/// How long the cluster may take to start.
 const UP_MS_MAX: u64 = 20_000;
 
-/// Time for calls that are under way at the end of chaos.
+/// How long to wait for in-flight requests at the end of the chaos phase.
 const DRAIN_MS: u64 = 4_500;
 
-/// How long clients may take after the heal with calls that others held up.
+/// How long clients may take after the heal to finish the requests that queued behind slow ones.
 const LAST_CALLS_MS_MAX: u64 = 90_000;
 
 const FRESH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a session lives that is made after the heal.
+/// The lifetime of a session that the liveness phase creates.
 const LASTS_MS: u64 = 3_600_000;
 
-/// Takes a run through its phases.
+/// Runs all phases in order, and then ends the run.
 pub(super) async fn run(sim: &Sim) -> Result<(), RunError> {
     let (chaos_ms, converge_ms_max) = {
         let world = sim.lock();
@@ -54,7 +54,7 @@ pub(super) async fn run(sim: &Sim) -> Result<(), RunError> {
     sleep_ms(chaos_ms).await;
     wait_until(sim, DRAIN_MS, |world| world.sessions.busy_clients == 0).await;
     sim.lock().heal();
-    // Calls that waited for each other may still go on.
+    // A client sends its requests sequentially, so some may still be queued.
     wait_until(sim, LAST_CALLS_MS_MAX, |world| world.sessions.busy_clients == 0).await;
     let is_healed =
         |world: &mut World| world.is_converged() && world.unfenced().is_empty() && world.are_links_alive();
@@ -62,7 +62,7 @@ pub(super) async fn run(sim: &Sim) -> Result<(), RunError> {
     {
         let mut world = sim.lock();
         world.must_be_converged("after the heal");
-        // Each has heard of its removal by now.
+        // Every removed or fenced node must have stopped serving by now.
         for node in world.unfenced() {
             world.record(Happening::FencingFailed { node });
         }
@@ -76,10 +76,10 @@ pub(super) async fn run(sim: &Sim) -> Result<(), RunError> {
         world.comparing = true;
         world.record(Happening::Phase(Phase::Comparison));
     }
-    // The first look finds damage on disks, which is mended before the second one.
+    // The first pass finds corrupt records on disk, which are repaired before the second pass.
     for _ in 0..2 {
         sim.lock().look_at_all();
-        // What is on disks only is read in the meantime.
+        // Allow time for the probes that must read from disk.
         sleep_ms(1_000).await;
         wait_until(sim, converge_ms_max, World::is_converged).await;
     }
@@ -96,7 +96,7 @@ pub(super) async fn run(sim: &Sim) -> Result<(), RunError> {
     Ok(())
 }
 
-/// Sets the policy that the plan asks for, at every node before anything goes wrong.
+/// Sets the plan's session limit on every node, before any fault starts.
 async fn set_policy(sim: &Sim) -> Result<(), RunError> {
     let Some(sessions_max) = sim.lock().plan.shape.sessions_max else { return Ok(()) };
     let coordinator =
@@ -119,6 +119,7 @@ async fn sleep_ms(ms: u64) {
     tokio::time::sleep(Duration::from_millis(ms)).await;
 }
 
+/// Polls `condition` every 100 ms until it is true or `timeout_ms` has passed.
 async fn wait_until(sim: &Sim, ms_max: u64, is_so: impl Fn(&mut World) -> bool) {
     for _ in 0..ms_max / 100 {
         if is_so(&mut sim.lock()) {
@@ -128,7 +129,7 @@ async fn wait_until(sim: &Sim, ms_max: u64, is_so: impl Fn(&mut World) -> bool) 
     }
 }
 
-/// A new session in each region, seen in all regions.
+/// Creates a session in each region, and reads it from every region with its causal token.
 async fn fresh_calls(sim: &Sim) {
     let (me, regions, first) = {
         let world = sim.lock();
@@ -174,7 +175,7 @@ async fn one_call(sim: &Sim, operation: usize, region: usize, request: Request) 
 }
 
 impl World {
-    /// Every node runs and has a link to every other one.
+    /// Returns whether every node is running, has caught up, and has a link to every other node.
     fn is_linked(&mut self) -> bool {
         let others = self.nodes.len().saturating_sub(1);
         self.nodes.iter().all(|machine| {
@@ -185,7 +186,7 @@ impl World {
         })
     }
 
-    /// All faults are over, and everything runs that may.
+    /// Ends all faults, resets the clocks, and starts every node that is allowed to run.
     fn heal(&mut self) {
         self.record(Happening::Phase(Phase::Heal));
         self.end_faults();
@@ -210,7 +211,7 @@ impl World {
         }
     }
 
-    /// Looks at every session on every node.
+    /// Samples every running node, and probes every planned session on it.
     fn look_at_all(&mut self) {
         for node in self.up() {
             self.sample(node);
@@ -224,8 +225,10 @@ impl World {
         self.difference().is_none()
     }
 
-    /// Whether each link has carried something of late. One that has lost its last messages looks open until it has been
-    /// silent for long, and a write that all replicas are to confirm would be confirmed by too few.
+    /// Returns whether every link has received a message recently.
+    ///
+    /// A link that lost its last messages looks open until its heartbeat timeout. Until then, a write with
+    /// consistency `ALL` would get too few confirmations.
     fn are_links_alive(&self) -> bool {
         self.nodes.iter().filter_map(|machine| machine.run.as_ref()).all(|run| {
             let silence_max = 2 * Duration::from_millis(run.shared.config.heartbeat_ms);
@@ -233,7 +236,7 @@ impl World {
         })
     }
 
-    /// Says that replicas still differ, if they do.
+    /// Records a violation of I17 if the replicas have not converged. `when` is included in the message.
     fn must_be_converged(&mut self, when: &str) {
         if let Some(difference) = self.difference() {
             let detail = format!("replicas did not converge in time {when}: {difference}");
@@ -245,20 +248,21 @@ impl World {
         self.nodes.iter().filter_map(|machine| machine.run.as_ref()).any(|run| run.lapsing)
     }
 
-    /// A member that a running one has no link to.
+    /// Returns a member to which the given node has no link, if there is one.
     fn not_linked(&self, state: &ClusterState, run: &Running) -> Option<NodeId> {
         let members = state.nodes.values().filter(|member| member.state != layout::GONE);
         let others = members.map(|member| member.replica).filter(|peer| *peer != run.shared.me.replica);
         others.filter(|peer| !run.links.contains_key(peer)).find_map(|peer| self.raft.machine_of(peer))
     }
 
-    /// What still differs, if anything does.
+    /// Describes the first reason why the cluster has not converged. Returns `None` if it has converged.
     fn difference(&mut self) -> Option<String> {
         let state = self.raft.committed();
         let membership = self.raft.view();
         if layout::is_changing(&membership) {
             return Some("the layout is still changing".into());
         }
+        // For each partition, the first replica visited is the reference for all others.
         let mut firsts: BTreeMap<Partition, (NodeId, u128, VersionVector)> = BTreeMap::new();
         for member in state.nodes.values().filter(|member| member.state != layout::GONE) {
             let Some(node) = self.raft.machine_of(member.replica) else { continue };

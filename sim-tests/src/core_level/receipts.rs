@@ -1,4 +1,4 @@
-//! What nodes say of the revocations that they made: which regions have applied them.
+//! Polls revocation receipts and records which regions they report as applied, for invariant I13.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +10,10 @@ use super::world::World;
 use crate::plan::{NodeId, SessionId};
 use crate::record::{Happening, Shown};
 
-/// Between two looks at a receipt that is not complete.
+/// How often an incomplete receipt is polled.
 const LOOK_AGAIN_US: u64 = 50_000;
 
-/// A revocation, and the regions that are known to have applied it.
+/// A revocation whose receipt is being polled, and the regions already reported as having applied it.
 struct Receipt {
     session: SessionId,
     partition: Partition,
@@ -22,7 +22,8 @@ struct Receipt {
 }
 
 impl World {
-    /// Asks a node for the receipt of a revocation that it has just made, until all regions have applied it.
+    /// Polls a node for the receipt of a revocation that it just accepted, until all regions have applied the
+    /// revocation.
     pub(super) fn follow_receipt(&mut self, at: (NodeId, u64), session: SessionId, vector: VersionVector) {
         let (partition, told) = (self.sessions.partition(session), BTreeSet::new());
         self.look_at_receipt(at, Receipt { session, partition, vector, told });
@@ -45,7 +46,8 @@ impl World {
         }
     }
 
-    /// The replicas that the receipt has counted are looked at in the same moment.
+    /// Records that the receipt reports `region` as applied. Probes that region's replicas at the same
+    /// instant, to verify the claim.
     fn tell_applied(&mut self, at: (NodeId, u64), receipt: &Receipt, region: &str) {
         let session = receipt.session;
         let nodes = self.replicas(at.0, receipt.partition, region);
@@ -63,7 +65,8 @@ impl World {
 }
 
 impl Receipt {
-    /// The node has passed over the entry, because no node held it any more.
+    /// Returns whether the revocation was lost: the node skipped its entry because no replica had it, and the
+    /// session is still live.
     fn is_lost(&self, run: &Running) -> bool {
         let engine = &run.shared.engine;
         let Some(Some(record)) = engine.try_read(Sessions::key(self.session)) else { return false };

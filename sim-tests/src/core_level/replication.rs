@@ -1,4 +1,4 @@
-//! The shell around the replication core: carries out what it wants done.
+//! Drives the replication core: passes events to it and executes its effects.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::plan::NodeId;
 use crate::record::Happening;
 
 impl World {
-    /// Tells a node's core and does what it wants.
+    /// Passes an event to a node's replication core, and executes the resulting effects.
     pub(super) fn handle(&mut self, at: (NodeId, u64), event: Event) {
         let Some(run) = self.running(at) else { return };
         let now = run.shared.env.clock.now();
@@ -39,7 +39,7 @@ impl World {
             }
             Effect::Close { peer, .. } => {
                 if let Some(link) = self.link(at, peer) {
-                    // After the core is done with this event, as the driver's task would.
+                    // Close the link only after the core has finished this event, as the driver's task does.
                     self.after_us_at(at, 0, move |world| world.close(link.conn, link.side));
                 }
             }
@@ -100,7 +100,8 @@ impl World {
         self.running(at)?.links.get(&peer).copied()
     }
 
-    /// A node wrote.
+    /// Records the timestamps of a node's newly committed writes, and passes the writes to its replication
+    /// core.
     pub(super) fn committed(&mut self, at: (NodeId, u64), new: NewEntries) {
         let Some(run) = self.running(at) else { return };
         let (origin, count) = (run.shared.me, run.shared.engine.config().partition_count);
@@ -124,7 +125,8 @@ impl World {
         }
     }
 
-    /// Ticks a node's core when it wants to be ticked.
+    /// Schedules the next tick of a node's replication core, at the time that the core requests. Each tick
+    /// schedules the next one.
     pub(super) fn tick_later(&mut self, at: (NodeId, u64)) {
         let now = self.time.elapsed();
         let Some(run) = self.running(at) else { return };
@@ -137,8 +139,10 @@ impl World {
     }
 }
 
-/// The stamps of new entries, in order. A fragment that only touches or counts does
-/// not carry its own: it is the one before the next one's, or the last one given.
+/// Returns the timestamps of new entries, in order.
+///
+/// A fragment that only touches a session or changes a counter contains no timestamp. It is assigned the next
+/// entry's timestamp minus one, or `last` if it is the final entry.
 fn stamps(entries: &[Arc<LogEntry>], last: u64) -> Vec<u64> {
     let mut next = last + 1;
     let mut stamps: Vec<u64> = entries
@@ -153,6 +157,7 @@ fn stamps(entries: &[Arc<LogEntry>], last: u64) -> Vec<u64> {
     stamps
 }
 
+/// Returns the timestamp of the entry's write, if its fragment contains one.
 fn own_stamp(entry: &LogEntry) -> Option<u64> {
     let fragment = Session::decode(&entry.fragment, &DecodeLimits::default()).ok()?;
     if let Root::Revoked(revocation) = &fragment.root {

@@ -1,4 +1,4 @@
-//! How a node starts: its disk, its identity, its place in the cluster, its engine, its links.
+//! Node startup: opens the disk, loads the identity, joins the cluster, and starts the engine and the links.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -25,21 +25,21 @@ use super::world::World;
 use crate::plan::{NodeId, Plan, SessionId, Shape};
 use crate::record::NodeState;
 
-/// The key that all disks are sealed with.
+/// The encryption key of all simulated disks.
 const DISK_KEY: [u8; 32] = [7; 32];
 
-/// Pause between attempts to be let in or heard.
+/// The delay before a node retries a join proposal that timed out.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
-/// Why a node did not start.
+/// The reason why a node failed to start.
 enum Stopped {
-    /// It said so itself, or the cluster did.
+    /// The node's own startup checks failed, or the cluster rejected it.
     Refused,
     Removed,
 }
 
 impl World {
-    /// Starts a machine that is down.
+    /// Starts a node asynchronously, unless it is already running or is permanently gone.
     pub(super) fn start(&mut self, node: NodeId) {
         let Some(machine) = self.machine(node) else { return };
         if machine.run.is_some() || machine.retired {
@@ -65,7 +65,8 @@ impl World {
         }));
     }
 
-    /// Gives the nodes of the start the identities that a founded cluster would have given them.
+    /// Bootstraps the cluster: writes each initial node's identity to its disk, and commits the node as an
+    /// active member.
     pub(super) fn found(&mut self) -> Result<(), sojourn_node::store::StoreError> {
         let nodes: Vec<NodeId> = self.nodes.iter().map(|machine| machine.id).collect();
         for node in nodes {
@@ -115,6 +116,7 @@ fn put<T: MetaValue>(batch: &mut Batch, value: &T) {
     batch.put(Tree::Meta, T::KEY.encode(), value.encode());
 }
 
+/// Runs a node's startup sequence. A node without a replica ID joins the cluster first.
 async fn boot(
     me: &Weak<Mutex<World>>,
     plan: &Plan,
@@ -164,7 +166,8 @@ async fn boot(
     announce(me, at, &join).await
 }
 
-/// Asks to be let in until that is settled.
+/// Proposes the join until the cluster accepts or rejects it. Returns the new replica ID and the cluster
+/// state.
 async fn enter(
     me: &Weak<Mutex<World>>,
     at: (NodeId, u64),
@@ -183,7 +186,8 @@ async fn enter(
     }
 }
 
-/// Tells the cluster where this node is until somebody hears it, and learns whether it was removed.
+/// Announces the node's address to the cluster, and retries until the proposal is committed. Fails if the
+/// node was removed or is rejected.
 async fn announce(me: &Weak<Mutex<World>>, at: (NodeId, u64), join: &Change) -> Result<(), Stopped> {
     loop {
         let proposed = on(me, at, |world| Some(world.propose(Some(at.0), join.clone())))?;
@@ -196,6 +200,8 @@ async fn announce(me: &Weak<Mutex<World>>, at: (NodeId, u64), join: &Change) -> 
     }
 }
 
+/// Runs `action` on the locked world. Fails if the run has ended, the node's generation has changed, or
+/// `action` returns `None`.
 fn on<T>(
     me: &Weak<Mutex<World>>,
     (node, life): (NodeId, u64),
@@ -218,7 +224,7 @@ fn engine_config(shape: &Shape) -> EngineConfig {
         sweep_interval_ms: shape.sweep_interval_ms,
         removal_margin_ms: shape.removal_margin_ms,
         clock_offset_max_ms: shape.clock_offset_ms_max,
-        // Or no session would be large enough to have its changes beside it on the disk.
+        // With the default threshold, no simulated session would be large enough to be stored with deltas.
         base_bytes_min: 128,
         delta_percent_max: 100,
         verify_excerpts: true,
@@ -235,7 +241,8 @@ pub(super) fn replication_config(shape: &Shape) -> ReplicationConfig {
         transfer_chunk_bytes_max: shape.transfer_chunk_bytes_max.unwrap_or(default.transfer_chunk_bytes_max),
         in_flight_bytes_max: default.in_flight_bytes_max.min(buffer_bytes_max / 2),
         batch_bytes_max: default.batch_bytes_max.min(buffer_bytes_max / 4).max(64 << 10),
-        // Most of a run would otherwise be heartbeats; a link is found dead after as long as by default.
+        // Send half as many heartbeats, which would otherwise dominate the run. The time to detect a dead
+        // link stays at the default.
         heartbeat_ms: 2 * default.heartbeat_ms,
         heartbeat_misses_max: default.heartbeat_misses_max / 2,
         release_after_ms: shape.release_after_ms(),
@@ -244,7 +251,8 @@ pub(super) fn replication_config(shape: &Shape) -> ReplicationConfig {
 }
 
 impl World {
-    /// A node's parts are there: it takes part from now on.
+    /// Assembles the running node from its parts, and starts its replication core, background tasks and
+    /// dialers.
     fn begin(
         &mut self,
         shared: Arc<Shared>,
@@ -288,7 +296,7 @@ impl World {
         self.lapse(&shared);
         self.tick_later(at);
         self.follow_membership(at);
-        // No peer has told it anything yet: it has what its own disk gave back.
+        // Probe before any peer has sent data, to observe exactly what the node recovered from its own disk.
         for session in 0..self.plan.shape.sessions {
             self.probe(at.0, SessionId(session));
         }

@@ -1,4 +1,4 @@
-//! The tasks of one life of a node: they stand still while it is paused and end with it.
+//! The tasks of one node process. They are suspended while the node is paused, and aborted when it stops.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -13,10 +13,10 @@ use tokio::task::AbortHandle;
 
 use crate::plan::Latency;
 
-/// Handles of tasks that have ended are dropped when there are more than this.
+/// The handles of finished tasks are pruned once the list has this many entries.
 const HANDLES_MAX: usize = 64;
 
-/// How long a node's disk takes.
+/// The latency model of a node's disk.
 pub(super) struct DiskTiming {
     healthy: Latency,
     slower_ms: AtomicU64,
@@ -30,13 +30,13 @@ impl DiskTiming {
         Self { healthy, slower_ms, was_slow, rng: Mutex::new(StdRng::seed_from_u64(seed)) }
     }
 
-    /// Each call takes so much longer from now on.
+    /// Adds `extra_ms` milliseconds to every later disk operation.
     pub(super) fn set_slower(&self, by_ms: u64) {
         self.slower_ms.store(by_ms, Ordering::Relaxed);
         self.was_slow.store(false, Ordering::Relaxed);
     }
 
-    /// Whether anybody has waited for it since it was made slower.
+    /// Returns whether any disk operation was delayed since the extra latency was set.
     pub(super) fn was_slow(&self) -> bool {
         self.was_slow.load(Ordering::Relaxed)
     }
@@ -59,7 +59,7 @@ struct Fate {
     handles: Mutex<Vec<AbortHandle>>,
 }
 
-/// Starts tasks of one life of a node.
+/// Spawns the tasks of one node process, and pauses or kills them together.
 #[derive(Clone)]
 pub(super) struct Tasks {
     fate: Arc<Fate>,
@@ -71,7 +71,7 @@ impl Tasks {
         Self { fate: Arc::default(), disk }
     }
 
-    /// Nothing goes on until [`Self::resume`].
+    /// Suspends all tasks until [`Self::resume`].
     pub(super) fn pause(&self) {
         self.fate.paused.store(true, Ordering::Relaxed);
     }
@@ -81,7 +81,7 @@ impl Tasks {
         self.fate.waiting.lock().drain(..).for_each(Waker::wake);
     }
 
-    /// No task does anything any more.
+    /// Aborts all tasks, and prevents new ones from starting.
     pub(super) fn kill(&self) {
         self.fate.dead.store(true, Ordering::Relaxed);
         self.fate.handles.lock().drain(..).for_each(|handle| handle.abort());
@@ -115,7 +115,7 @@ impl Spawn for Tasks {
     }
 }
 
-/// A task that shares its node's fate.
+/// A task that is suspended while its group is paused, and dropped when its group is killed.
 struct Fated {
     task: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
     fate: Arc<Fate>,

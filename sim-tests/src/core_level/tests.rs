@@ -1,4 +1,4 @@
-//! Whole runs.
+//! End-to-end tests of core-level runs.
 
 use super::*;
 use crate::plan::{

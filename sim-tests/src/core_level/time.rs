@@ -1,17 +1,17 @@
-//! True time: what the runtime's paused clock says, counted from the start of the run.
+//! True simulated time: the runtime's paused clock, measured from the start of the run.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The start of a run.
+/// Measures simulated time since the start of the run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SimTime {
     start: Instant,
 }
 
 impl SimTime {
-    /// From now on.
+    /// Starts measuring at the current instant.
     #[allow(clippy::disallowed_methods, reason = "this is the seam")]
     pub(super) fn start() -> Self {
         Self { start: Instant::now() }

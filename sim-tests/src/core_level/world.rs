@@ -1,4 +1,4 @@
-//! The simulated world: what is due, what is there, and what is told of it.
+//! The state of a core-level simulation, and the discrete-event loop that drives it.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -23,12 +23,12 @@ use super::time::SimTime;
 use crate::plan::{NodeId, Plan};
 use crate::record::{Happening, Recorder};
 
-/// The world, shared with the tasks that act in it.
+/// A handle to the `World` that the simulation's tasks share.
 pub(super) type Sim = Arc<Mutex<World>>;
 
 type Act = Box<dyn FnOnce(&mut World) + Send>;
 
-/// Something that is due at a time; the number breaks ties.
+/// An action scheduled for a point in simulated time. `sequence` orders actions with the same time.
 struct Due {
     at_us: u64,
     number: u64,
@@ -50,31 +50,31 @@ impl PartialOrd for Due {
 }
 
 impl Ord for Due {
-    /// The earliest is the greatest.
+    /// Reverses the order, so that the max-heap pops the earliest action first.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.at_us, other.number).cmp(&(self.at_us, self.number))
     }
 }
 
-/// Everything there is.
+/// The entire state of a core-level simulation: nodes, network, clients, faults and the event queue.
 pub(super) struct World {
     pub(super) plan: Arc<Plan>,
     pub(super) time: SimTime,
-    /// Draws latencies and losses.
+    /// The source of the simulation's random choices, such as latencies and packet loss.
     pub(super) rng: StdRng,
     pub(super) network: Network,
     pub(super) nodes: Vec<Machine>,
     pub(super) conns: BTreeMap<u64, Conn>,
     pub(super) conns_opened: u64,
-    /// Connections by the nodes that dialled them: to whom, and since when.
+    /// The dialed peer and the dial time in microseconds, by connection ID.
     pub(super) dials: BTreeMap<u64, (sojourn_node::session::ReplicaId, u64)>,
     pub(super) raft: Raft,
     pub(super) sessions: Sessions,
     pub(super) faults: Faults,
     pub(super) observer: Observer,
-    /// Set once replicas are compared: no session is ended for lying idle any more.
+    /// Whether the comparison phase has begun. Idle sessions no longer lapse then.
     pub(super) comparing: bool,
-    /// Set once the run is to end.
+    /// Whether the run has ended, which stops the event loop.
     pub(super) over: bool,
     me: Weak<Mutex<World>>,
     recorder: Recorder,
@@ -84,7 +84,7 @@ pub(super) struct World {
 }
 
 impl World {
-    /// A world without nodes.
+    /// Creates a world that has no nodes yet.
     pub(super) fn new(plan: &Plan, recorder: Recorder) -> Sim {
         let time = SimTime::start();
         let plan = Arc::new(plan.clone());
@@ -121,40 +121,41 @@ impl World {
         self.time.now_us()
     }
 
-    /// Tells what happened.
+    /// Records an event, and ends the run if an invariant is violated.
     pub(super) fn record(&mut self, happening: Happening) {
         if !self.recorder.record(self.time.now_us(), happening) {
             self.end();
         }
     }
 
-    /// Adds a detail to the trace.
+    /// Adds `detail` to the trace hash, which is used to check that runs are deterministic.
     pub(super) fn trace(&mut self, detail: &impl Hash) {
         self.recorder.trace(self.time.now_us(), detail);
     }
 
-    /// Ends the run.
+    /// Ends the run and stops the event loop.
     pub(super) fn end(&mut self) {
         self.over = true;
         self.wake.notify_one();
     }
 
-    /// Does something after a while.
+    /// Schedules `action` to run after `delay_us` microseconds.
     pub(super) fn after_us(&mut self, delay_us: u64, act: impl FnOnce(&mut World) + Send + 'static) {
         self.at_us(self.time.now_us() + delay_us, act);
     }
 
-    /// Does something at a time.
+    /// Schedules `action` to run at the simulated time `at_us`.
     pub(super) fn at_us(&mut self, at_us: u64, act: impl FnOnce(&mut World) + Send + 'static) {
         self.scheduled += 1;
+        // The event loop sleeps until the earliest action, so wake it if this action is earlier.
         if self.due.peek().is_none_or(|first| at_us < first.at_us) {
             self.wake.notify_one();
         }
         self.due.push(Due { at_us, number: self.scheduled, act: Box::new(act) });
     }
 
-    /// Does something at a node after a while, unless it has died until then. A paused
-    /// node does it when it goes on.
+    /// Schedules `action` on a node after `delay_us` microseconds. The action is dropped if the process has
+    /// stopped by then. A paused node runs it when it resumes.
     pub(super) fn after_us_at(
         &mut self,
         (node, life): (NodeId, u64),
@@ -171,8 +172,11 @@ impl World {
         });
     }
 
-    /// Runs a node's work to its first wait at once, and the rest of it as a task of
-    /// the node. The work itself must not touch the world; `done` may.
+    /// Polls `work` once immediately, continues it as a task of the node if it is pending, and passes its
+    /// result to `on_done`.
+    ///
+    /// `work` must not lock the world, because the caller holds the lock during the first poll. `on_done` may
+    /// use the world.
     pub(super) fn run_at<T: Send + 'static>(
         &mut self,
         (node, life): (NodeId, u64),
@@ -198,9 +202,9 @@ impl World {
         self.nodes.get_mut(usize::from(node.0))
     }
 
-    /// Does what is due; says when something is due next.
+    /// Runs all actions that are due. Returns the time of the next action, if there is one.
     fn act(&mut self) -> Option<u64> {
-        // Paused time stands still until this is done.
+        // The runtime's clock is paused, so time cannot advance during this loop.
         let now_us = self.time.now_us();
         while !self.over
             && let Some(first) = self.due.peek()
@@ -215,7 +219,8 @@ impl World {
         None
     }
 
-    /// The record, at the end.
+    /// Drops all nodes and pending actions. Returns the recorder and the elapsed simulated time in
+    /// microseconds.
     pub(super) fn finish(&mut self, blank: Recorder) -> (Recorder, u64) {
         self.due.clear();
         self.nodes.clear();
@@ -223,7 +228,7 @@ impl World {
     }
 }
 
-/// Lets time pass until the run is over.
+/// Runs scheduled actions and advances simulated time until the run ends.
 pub(super) async fn run(sim: &Sim) {
     let (time, wake) = {
         let world = sim.lock();
@@ -238,8 +243,8 @@ pub(super) async fn run(sim: &Sim) {
             wake.notified().await;
             continue;
         };
-        // Paused time moves only when no task can go on: everything that came of
-        // the last event has happened when the next one does.
+        // The paused clock advances only when all tasks are idle. So all consequences of one action have
+        // completed before a later action runs.
         tokio::select! {
             biased;
             () = wake.notified() => {}
@@ -248,7 +253,8 @@ pub(super) async fn run(sim: &Sim) {
     }
 }
 
-/// A seed for one purpose; what one draws does not move another's numbers.
+/// Derives an independent seed for the purpose `label`, so that random draws for one purpose do not affect
+/// another.
 pub(super) fn seed_of(plan: &Plan, label: &str) -> u64 {
     xxh3_64_with_seed(label.as_bytes(), plan.seed)
 }

@@ -1,4 +1,4 @@
-//! Which fault classes were tried, which of them changed anything, and which met each other.
+//! Tracks which fault classes were injected, which had an effect, and which had an effect in the same run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,18 +6,18 @@ use crate::plan::{FaultClass, Level};
 pub use crate::plan::{expressible, is_expressible};
 use crate::record::Outcome;
 
-/// In how many runs a class took part.
+/// The numbers of runs that exercised one fault class.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Seen {
-    /// It began to act.
+    /// The number of runs in which the fault was injected.
     pub fired: u64,
-    /// It changed something.
+    /// The number of runs in which the fault had an effect.
     pub observed: u64,
-    /// A Redis write was acknowledged while it was active.
+    /// The number of runs in which a Redis write was acknowledged while the fault was active.
     pub redis_writes: u64,
 }
 
-/// What a number of runs has covered.
+/// The fault coverage of a set of runs.
 #[derive(Clone, Debug, Default)]
 pub struct Coverage {
     classes: BTreeMap<FaultClass, Seen>,
@@ -25,7 +25,7 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    /// Counts a run.
+    /// Adds the faults of one run to the coverage.
     pub fn add(&mut self, outcome: &Outcome) {
         for (class, observed) in &outcome.faults {
             let seen = self.classes.entry(*class).or_default();
@@ -34,36 +34,39 @@ impl Coverage {
             seen.redis_writes += u64::from(outcome.redis.acknowledged_under.contains(class));
         }
         let observed = || outcome.faults.iter().filter(|(_, observed)| **observed).map(|(class, _)| *class);
+        // The faults are sorted by class, so each unordered pair always has the same key.
         for (index, one) in observed().enumerate() {
             self.pairs.extend(observed().skip(index + 1).map(|other| (one, other)));
         }
     }
 
-    /// How a class fared.
+    /// Returns the run counts for a fault class.
     #[must_use]
     pub fn of(&self, class: FaultClass) -> Seen {
         self.classes.get(&class).copied().unwrap_or_default()
     }
 
-    /// In how many runs each class fired, summed over classes.
+    /// Returns the number of injections, counting each fault class at most once per run.
     #[must_use]
     pub fn fired(&self) -> u64 {
         self.classes.values().map(|seen| seen.fired).sum()
     }
 
-    /// Pairs of classes that were both observed in one run, and all pairs that the level can express.
+    /// Returns the number of fault class pairs that had an effect in the same run, and the number of possible
+    /// pairs at `level`.
     #[must_use]
     pub fn pairs(&self, level: Level) -> (usize, usize) {
         let classes = expressible(level).count();
         (self.pairs.len(), classes * classes.saturating_sub(1) / 2)
     }
 
-    /// Classes that the level can express and that never fired, or never changed anything.
+    /// Returns the fault classes that `level` supports, but that have not had an effect in any run.
     pub fn missing(&self, level: Level) -> impl Iterator<Item = FaultClass> {
         expressible(level).filter(|class| self.of(*class).observed == 0)
     }
 
-    /// Classes under which no Redis write was acknowledged. Only the full level has Redis clients.
+    /// Returns the fault classes during which no Redis write was acknowledged. Returns nothing for the core
+    /// level, which has no Redis clients.
     pub fn missing_redis(&self, level: Level) -> impl Iterator<Item = FaultClass> {
         expressible(level).filter(move |class| level == Level::Full && self.of(*class).redis_writes == 0)
     }

@@ -1,12 +1,12 @@
-//! What is wrong with a drill's file.
+//! The error type for invalid drill files.
 
-/// What is wrong, and where.
+/// A problem in a drill file, and its location.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{}{detail}", place(*line))]
 pub struct DrillError {
-    /// Counted from 1; none if it is about the whole file.
+    /// The line number, starting at 1, or `None` if the error applies to the whole file.
     pub line: Option<usize>,
-    /// What was given and what is allowed.
+    /// A description of the invalid input and the allowed values.
     pub detail: String,
 }
 
@@ -15,18 +15,18 @@ fn place(line: Option<usize>) -> String {
 }
 
 impl DrillError {
-    /// About the whole file.
+    /// Creates an error that applies to the whole file.
     pub(super) fn whole(detail: impl Into<String>) -> Self {
         Self { line: None, detail: detail.into() }
     }
 
-    /// About something that begins so many bytes after the start of the text.
+    /// Creates an error for the line of `text` that contains the byte `offset`.
     pub(super) fn at(text: &str, offset: usize, detail: impl Into<String>) -> Self {
         let before = text.get(..offset).unwrap_or(text);
         Self { line: Some(1 + before.matches('\n').count()), detail: detail.into() }
     }
 
-    /// One line, where the parser would draw a picture.
+    /// Converts a TOML error to a one-line message, without the parser's multi-line source excerpt.
     pub(super) fn of_toml(text: &str, error: &toml::de::Error) -> Self {
         let detail = error.message().replace('\n', " ");
         match error.span() {

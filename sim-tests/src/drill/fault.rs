@@ -1,4 +1,4 @@
-//! The faults of a drill.
+//! Parses the `[[fault]]` tables of a drill file.
 
 use toml::Spanned;
 
@@ -8,10 +8,10 @@ use super::file::File;
 use crate::plan::{Fault, PlannedFault, expressible};
 use crate::prose::{Names, duration};
 
-/// How long a fault lasts that does not say.
+/// The duration of a fault that has no `for` field.
 const LASTS_MS_DEFAULT: u64 = 10_000;
 
-/// Reads every fault of a file.
+/// Parses all faults of a drill file. `text` is the file's source, which errors need for their line numbers.
 pub(super) fn read_all(text: &str, file: &File) -> Result<Vec<PlannedFault>, DrillError> {
     let names = Names::new(&file.shape());
     file.fault.iter().map(|table| read(text, file, table, &names)).collect()

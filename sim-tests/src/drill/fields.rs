@@ -1,4 +1,4 @@
-//! The fields of one `[[fault]]`. Each kind of fault has its own, which the table of faults names.
+//! Parses the fields of one `[[fault]]` table. The fault's kind determines which fields are allowed.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -11,14 +11,17 @@ use crate::names::find_in;
 use crate::plan::{Cut, NodeId, Particulars};
 use crate::prose::Names;
 
-/// A fault as it is written.
+/// The raw keys and values of a `[[fault]]` table, with their positions in the file.
 pub(super) type FaultTable = BTreeMap<String, Spanned<Value>>;
 
-/// Takes fields one by one; what nobody has taken does not belong there.
+/// Consumes the fields of a `[[fault]]` table one at a time, so that leftover fields can be reported as
+/// unknown.
 pub(super) struct Fields<'a> {
     text: &'a str,
     offset: usize,
     left: FaultTable,
+    /// The field names that were looked up so far. An error about an unknown field lists them as the allowed
+    /// ones.
     taken: Vec<&'static str>,
     names: &'a Names,
 }
@@ -29,7 +32,7 @@ impl<'a> Fields<'a> {
         Self { text, offset: table.span().start, left, taken: Vec::new(), names }
     }
 
-    /// An error about the whole fault.
+    /// Creates an error that points at the start of the fault's table.
     pub(super) fn error(&self, detail: impl Into<String>) -> DrillError {
         DrillError::at(self.text, self.offset, detail)
     }
@@ -55,7 +58,8 @@ impl<'a> Fields<'a> {
         value.ok_or_else(|| self.error(format!("this fault needs `{name}`; expected {meaning}")))
     }
 
-    /// A word out of a list.
+    /// Reads a required field whose value must be one of the given keywords, and returns the item paired with
+    /// that keyword.
     pub(super) fn word<T>(
         &mut self,
         name: &'static str,
@@ -66,6 +70,7 @@ impl<'a> Fields<'a> {
         self.required(name, &meaning, |value| {
             let found = find_in(name, string(value)?, words).map_err(|unknown| unknown.to_string());
             found.map_err(|said| {
+                // The lookup error lists the valid values only if it has no suggestion. Always include them.
                 if said.contains("expected one of") {
                     said
                 } else {
@@ -79,13 +84,13 @@ impl<'a> Fields<'a> {
         self.required(name, meaning, |value| milliseconds(string(value)?))
     }
 
-    /// A time that may be left out.
+    /// Reads an optional duration in milliseconds, and returns `default_ms` if the field is absent.
     pub(super) fn time_ms_or(&mut self, name: &'static str, default_ms: u64) -> Result<u64, DrillError> {
         let time_ms = self.optional(name, |value| milliseconds(string(value)?))?;
         Ok(time_ms.unwrap_or(default_ms))
     }
 
-    /// All has been taken, or there is something too many.
+    /// Returns an error if the table contains a field that was not read.
     pub(super) fn finish(self) -> Result<(), DrillError> {
         let Some((name, value)) = self.left.iter().next() else { return Ok(()) };
         let allowed = self.taken.join(", ");
@@ -106,7 +111,7 @@ impl Particulars for Fields<'_> {
         })
     }
 
-    /// Messages are lost unless the drill says otherwise.
+    /// Reads the `cut` field. By default, a network partition drops messages.
     fn cut(&mut self) -> Result<Cut, DrillError> {
         let cut = self.optional("cut", |value| match string(value)? {
             "drop" => Ok(Cut::Drop),
@@ -142,7 +147,7 @@ impl Particulars for Fields<'_> {
         })
     }
 
-    /// Written as a percentage.
+    /// Reads the `percent` field, and converts it to parts per thousand.
     fn permille(&mut self, _: RangeInclusive<u64>) -> Result<u16, DrillError> {
         self.required("percent", "a number from 0.1 to 100", |value| {
             let number = value.as_float().or_else(|| value.as_integer().map(|whole| whole as f64));
@@ -157,7 +162,7 @@ impl Particulars for Fields<'_> {
         self.time_ms("by", &format!("a duration such as {example:?}"))
     }
 
-    /// False unless the drill says otherwise.
+    /// Reads a Boolean field, which defaults to false.
     fn flag(&mut self, field: &'static str) -> Result<bool, DrillError> {
         let flag =
             self.optional(field, |value| value.as_bool().ok_or_else(|| "must be true or false".to_owned()))?;

@@ -1,4 +1,4 @@
-//! The file as it is written.
+//! The schema, defaults and validation of a drill file.
 
 use serde::Deserialize;
 use toml::Spanned;
@@ -8,7 +8,7 @@ use super::fields::FaultTable;
 use super::quantity::{Millis, Spread};
 use crate::plan::{Consistency, Durability, Latency, Level, RegionShape, Shape};
 
-/// Everything that a drill says.
+/// The contents of a drill's TOML file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct File {
@@ -16,19 +16,24 @@ pub(super) struct File {
     pub(super) name: String,
     #[serde(default = "level_default")]
     pub(super) level: Level,
+    /// How long the workload runs. All faults must end within this time.
     #[serde(default = "lasts_default")]
     pub(super) lasts: Millis,
+    /// The time limit for the replicas to converge after the workload ends.
     #[serde(default = "lasts_default")]
     pub(super) converges_within: Millis,
+    /// The file's `[[region]]` tables.
     #[serde(default)]
     region: Vec<Region>,
     replicas_per_region: Option<u32>,
     #[serde(default)]
     latency: LinkLatency,
+    /// The session timeouts, from the `[session]` table.
     #[serde(default)]
     session: Policy,
     #[serde(default)]
     pub(super) workload: Workload,
+    /// The file's unparsed `[[fault]]` tables.
     #[serde(default)]
     pub(super) fault: Vec<Spanned<FaultTable>>,
 }
@@ -37,6 +42,7 @@ pub(super) struct File {
 #[serde(deny_unknown_fields)]
 struct Region {
     name: String,
+    /// The number of nodes in the region.
     nodes: u16,
 }
 
@@ -54,27 +60,35 @@ struct Policy {
     absolute_timeout: Millis,
 }
 
-/// What users do.
+/// The `[workload]` table, which describes the simulated users' requests.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Workload {
+    /// The number of clients, which are spread evenly over the regions.
     pub(super) clients: u16,
+    /// The number of users, each of whom has one session at a time.
     pub(super) sessions: u32,
+    /// The request rate of all users together.
     pub(super) calls_per_second: f64,
+    /// The percentage of requests that a random client sends instead of the user's usual client.
     pub(super) roaming_percent: u8,
     pub(super) consistency: Consistency,
     pub(super) durability: Durability,
+    /// The timeout of each request.
     pub(super) call_timeout: Millis,
     pub(super) mix: Mix,
 }
 
-/// Shares of each kind of call.
+/// The relative weight of each kind of request in the workload.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub(super) struct Mix {
     pub(super) read: u32,
+    /// The weight of requests that set an attribute.
     pub(super) set: u32,
+    /// The weight of requests that remove an attribute.
     pub(super) remove: u32,
+    /// The weight of requests that increment a counter.
     pub(super) add: u32,
     pub(super) add_member: u32,
     pub(super) remove_member: u32,
@@ -130,7 +144,7 @@ fn check(holds: bool, detail: &str) -> Result<(), DrillError> {
 }
 
 impl File {
-    /// Refuses what cannot be run.
+    /// Checks that the regions, durations, timeouts and workload are within their allowed ranges.
     pub(super) fn validate(&self) -> Result<(), DrillError> {
         let names: Vec<&str> = self.region.iter().map(|region| region.name.as_str()).collect();
         check(
@@ -154,7 +168,7 @@ impl File {
         self.workload.validate(self.lasts.0)
     }
 
-    /// The cluster. Sessions are counted by the workload.
+    /// Builds the cluster's shape. The session count starts at zero, and grows as the workload is generated.
     pub(super) fn shape(&self) -> Shape {
         let largest = self.region.iter().map(|region| u32::from(region.nodes)).max().unwrap_or(1);
         let regions =
@@ -211,7 +225,7 @@ impl Workload {
 }
 
 impl Mix {
-    /// In the order of the fields.
+    /// Returns the weights in the order in which the fields are declared.
     pub(super) fn shares(&self) -> [u32; 9] {
         let Self { read, set, remove, add, add_member, remove_member, login, touch, revoke } = *self;
         [read, set, remove, add, add_member, remove_member, login, touch, revoke]

@@ -1,4 +1,4 @@
-//! A user's own drill: a cluster, a policy, a workload and faults as a TOML file.
+//! Drills: simulations whose cluster, session policy, workload and faults a user describes in a TOML file.
 
 mod error;
 mod fault;
@@ -17,7 +17,7 @@ use self::file::File;
 use crate::places;
 use crate::plan::{Level, PLAN_VERSION, Plan, PlannedFault};
 
-/// A drill that has been read and can be run.
+/// A parsed and validated drill, from which plans can be generated.
 #[derive(Debug)]
 pub struct Drill {
     file: File,
@@ -25,10 +25,10 @@ pub struct Drill {
 }
 
 impl Drill {
-    /// Reads TOML.
+    /// Parses and validates a drill from TOML text.
     ///
     /// # Errors
-    /// [`DrillError`] says in which line, what was wrong, and what is allowed.
+    /// Returns a [`DrillError`] with the problem, the allowed values, and the line number if there is one.
     pub fn parse(text: &str) -> Result<Self, DrillError> {
         let file: File = toml::from_str(text).map_err(|error| DrillError::of_toml(text, &error))?;
         file.validate()?;
@@ -39,19 +39,20 @@ impl Drill {
         Ok(drill)
     }
 
-    /// Its name.
+    /// Returns the drill's name, as set in its file.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.file.name
     }
 
-    /// The level at which it runs.
+    /// Returns the simulation level at which the drill runs.
     #[must_use]
     pub fn level(&self) -> Level {
         self.file.level
     }
 
-    /// The plan of a seed, which draws what the calls are and what the run itself draws.
+    /// Generates the plan for a seed. The seed determines the workload and the randomness of the run, but the
+    /// cluster and the faults are the same for every seed.
     #[must_use]
     pub fn plan(&self, seed: u64) -> Plan {
         let mut shape = self.file.shape();

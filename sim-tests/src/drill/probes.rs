@@ -1,30 +1,35 @@
-//! Logout probes: sessions that are logged out and then presented again in every region, like a stolen cookie.
+//! Logout probes: sessions that are logged out and then presented again in every region, like a stolen
+//! cookie.
 //!
-//! The users' own workload rarely does that, so it says little about how long a logout takes to arrive.
+//! The regular workload rarely does that, so it cannot measure how long a logout takes to reach other
+//! regions.
 
 use super::file::File;
 use crate::plan::{Action, PlannedFault, PlannedOperation, SessionId, Shape, Shows, Token};
 
-/// Only this many faults are probed, which bounds the size of a plan.
+/// The maximum number of faults that get logout probes, which bounds the size of a plan.
 const PROBED_FAULTS_MAX: usize = 16;
-/// How long before its logout a session is created, so that every region has it.
+/// How long before its logout a session is created, so that it has time to replicate to every region.
 const CREATION_LEAD_MS: u64 = 2_000;
 /// How long after the start of a fault the logout is sent.
 const LOGOUT_DELAY_MS: u64 = 100;
-/// How long probing continues after a fault, or after a logout without one.
+/// How long probing continues after a fault ends, or after the logout if there is no fault.
 const TAIL_MS: u64 = 10_000;
-/// The interval between probes starts here and doubles up to its maximum.
+/// The delay before the first probe. The interval then doubles until it reaches `STEADY_INTERVAL_MS`.
 const FIRST_INTERVAL_MS: u64 = 20;
 const INTERVAL_MS: u64 = 250;
-/// A long fault gets a longer interval instead of more probes than this.
+/// The approximate maximum number of probes per session and region. During a long fault, the interval grows
+/// instead.
 const PROBES_MAX: u64 = 200;
 
-/// Whether a client sends probes. The last clients of a drill do, one per region.
+/// Returns whether `client` sends logout probes. A drill has one such client per region, numbered after the
+/// workload's clients.
 pub(crate) fn is_probe_client(shape: &Shape, client: u16) -> bool {
     usize::from(client) + shape.regions.len() >= usize::from(shape.clients)
 }
 
-/// Plans a logout in every region at the start of the run and of each fault, and the probes that follow it.
+/// Plans a logout in every region at the start of the run and of each fault, and the probes that follow each
+/// logout. Adds the clients and sessions that they need to `shape`.
 pub(super) fn plan(file: &File, faults: &[PlannedFault], shape: &mut Shape) -> Vec<PlannedOperation> {
     // Probes have their own clients, because a client sends one request at a time and users must not wait for them.
     let clients = shape.clients..shape.clients + shape.regions.len() as u16;
@@ -46,7 +51,8 @@ pub(super) fn plan(file: &File, faults: &[PlannedFault], shape: &mut Shape) -> V
                 action,
                 consistency: file.workload.consistency,
                 durability: file.workload.durability,
-                // A token would name the logout, and so protect the request from the exposure that it measures.
+                // Send no causal token: it would include the logout, and so hide the exposure that the probe
+                // measures.
                 token: Token::None,
                 shows: Shows::Newest,
                 repeated: false,
@@ -64,7 +70,8 @@ pub(super) fn plan(file: &File, faults: &[PlannedFault], shape: &mut Shape) -> V
     operations
 }
 
-/// When one region presents a session after its logout. Touches keep it from expiring, as its holder would.
+/// Returns the times and actions with which each region presents a session after its logout. Some probes are
+/// touches, which keep the session from expiring, as a thief would.
 fn schedule(logout_ms: u64, duration_ms: u64, idle_timeout_ms: u64) -> Vec<(u64, Action)> {
     let interval_ms_max = INTERVAL_MS.max(duration_ms / PROBES_MAX);
     let mut probes = Vec::new();

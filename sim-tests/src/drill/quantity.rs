@@ -1,4 +1,4 @@
-//! Durations and latencies as people write them.
+//! Parses human-readable durations and latency ranges.
 
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
@@ -7,7 +7,7 @@ use crate::plan::Latency;
 
 const EXPECTED: &str = "expected a number and a unit (us, ms, s, m, h or d), such as \"40ms\"";
 
-/// "40ms", "1.5s", "30m", "12h", "7d", in microseconds.
+/// Parses a duration such as `40ms`, `1.5s`, `30m`, `12h` or `7d` into microseconds.
 pub(super) fn microseconds(text: &str) -> Result<u64, String> {
     let end = text.find(|c: char| c.is_ascii_alphabetic()).unwrap_or(text.len());
     let (number, unit) = text.split_at(end);
@@ -28,12 +28,12 @@ pub(super) fn microseconds(text: &str) -> Result<u64, String> {
     Ok(us.round() as u64)
 }
 
-/// The same in milliseconds.
+/// Parses a duration such as `1.5s` into milliseconds, rounding down.
 pub(super) fn milliseconds(text: &str) -> Result<u64, String> {
     microseconds(text).map(|us| us / 1_000)
 }
 
-/// A duration in milliseconds.
+/// A duration in milliseconds, deserialized from a string such as `1.5s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Millis(pub(super) u64);
 
@@ -44,7 +44,8 @@ impl<'de> Deserialize<'de> for Millis {
     }
 }
 
-/// "40ms", or "30ms..50ms" to be drawn for each message.
+/// A latency, deserialized from a fixed value such as `40ms` or a range such as `30ms..50ms`. Each message
+/// gets a random latency from the range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Spread(pub(super) Latency);
 

@@ -1,23 +1,26 @@
-//! The calls of a drill, as a seed draws them.
+//! Generates the users' requests of a drill from a seed.
 
 use sojourn_node::env::{Rng, SeedableRng, StdRng};
 
 use super::file::{File, Workload};
 use crate::plan::{Action, PlannedOperation, SessionId, Shape, Shows, Token};
 
-/// By when the first sessions are created, at the latest.
+/// The time by which every user's first session is created.
 const CREATED_MS: u64 = 2_000;
-/// How long after a creation other calls to the session begin.
+/// The pause between a session's creation and its first use, and between a logout and the user's next
+/// session.
 const SETTLED_MS: u64 = 500;
 
-/// A user's present session.
+/// A simulated user and that user's current session.
 struct User {
     client: u16,
     session: SessionId,
+    /// The earliest time at which the session may be used.
     ready_ms: u64,
 }
 
-/// Draws all calls. A user who logs out gets a new session; the shape counts them.
+/// Generates the requests of all users. A user who logs out gets a new session. Every session is added to the
+/// count in `shape`.
 pub(super) fn draw(seed: u64, file: &File, shape: &mut Shape) -> Vec<PlannedOperation> {
     let mut drawing =
         Drawing { rng: StdRng::seed_from_u64(seed), work: &file.workload, shape, calls: Vec::new() };

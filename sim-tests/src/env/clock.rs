@@ -1,4 +1,4 @@
-//! The clocks of one simulated host.
+//! The wall clock and the monotonic clock of one simulated host.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,12 +8,13 @@ use sojourn_node::env::Clock;
 
 use crate::record::{EPOCH_MS, Tale};
 
-/// A host's wall clock, which may be wrong, and its monotonic clock, which is not.
+/// A host's clocks. The wall clock can be skewed, but the monotonic clock is always correct.
 pub(crate) struct HostClock {
     tale: Tale,
     error: Mutex<WallError>,
 }
 
+/// How far a wall clock deviates from true time.
 #[derive(Clone, Copy, Default)]
 struct WallError {
     offset_ms: i64,
@@ -23,20 +24,20 @@ struct WallError {
 }
 
 impl HostClock {
-    /// A clock that is off by so much.
+    /// Creates a clock that is `offset_ms` milliseconds ahead of true time.
     pub(crate) fn new(tale: Tale, offset_ms: i64) -> Arc<Self> {
         let error = WallError { offset_ms, ..WallError::default() };
         Arc::new(Self { tale, error: Mutex::new(error) })
     }
 
-    /// Jumps by so many milliseconds.
+    /// Moves the wall clock by `by_ms` milliseconds. A negative value moves it backward.
     pub(crate) fn step(&self, by_ms: i64) {
         let mut error = self.error.lock();
         error.offset_ms += by_ms;
         error.is_read = false;
     }
 
-    /// From now on gains or loses so many parts of a million. What it is off by already stays.
+    /// Sets the drift rate in parts per million. The offset accumulated so far remains.
     pub(crate) fn drift(&self, ppm: i32) {
         let now_ms = self.elapsed_ms();
         let mut error = self.error.lock();
@@ -44,17 +45,17 @@ impl HostClock {
         (error.drift_ppm, error.drifts_since_ms, error.is_read) = (ppm, now_ms, false);
     }
 
-    /// Sets it to what it is off by, without drift.
+    /// Sets the offset from true time and stops any drift.
     pub(crate) fn set_offset_ms(&self, offset_ms: i64) {
         *self.error.lock() = WallError { offset_ms, ..WallError::default() };
     }
 
-    /// Wall time less true time, in milliseconds.
+    /// Returns wall time minus true time, in milliseconds.
     pub(crate) fn offset_ms(&self) -> i64 {
         self.error.lock().at(self.elapsed_ms())
     }
 
-    /// Whether somebody has read the wall clock since it was last changed.
+    /// Returns whether the wall clock was read since it was last changed.
     pub(crate) fn is_read(&self) -> bool {
         self.error.lock().is_read
     }
@@ -79,7 +80,8 @@ impl Clock for HostClock {
         (EPOCH_MS + now_ms).saturating_add_signed(error.at(now_ms))
     }
 
-    /// Simulated time; where a host is being dropped, the time at which that was decided.
+    /// Returns the simulated time. While a host is being dropped, turmoil's clock is unavailable, so the
+    /// recorder's time is used instead.
     fn monotonic(&self) -> Duration {
         let told = Duration::from_micros(self.tale.now_us());
         turmoil::in_simulation().then(turmoil::sim_elapsed).flatten().unwrap_or(told)

@@ -1,4 +1,4 @@
-//! How the client library connects inside the simulation.
+//! Connects the client library to the simulated network.
 
 use std::future::Future;
 use std::io;

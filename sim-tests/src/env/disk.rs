@@ -1,4 +1,4 @@
-//! How long a simulated disk takes, and what it refused.
+//! Simulates disk latency, and counts failed disk operations.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +10,7 @@ use sojourn_node::store::{Batch, Entry, Store, StoreError, Tree};
 
 use crate::plan::Latency;
 
-/// The time that a disk takes for a call.
+/// The latency model of a simulated disk.
 pub(crate) struct DiskSpeed {
     healthy: Latency,
     rng: Mutex<StdRng>,
@@ -24,13 +24,13 @@ impl DiskSpeed {
         Arc::new(Self { healthy, rng, slower_ms: AtomicU64::new(0), slow_calls: AtomicU64::new(0) })
     }
 
-    /// Makes each call so much longer.
+    /// Adds `extra_ms` milliseconds to every later disk operation.
     pub(crate) fn set_slower_ms(&self, by_ms: u64) {
         self.slower_ms.store(by_ms, Ordering::Relaxed);
         self.slow_calls.store(0, Ordering::Relaxed);
     }
 
-    /// Calls that took longer since the disk became slow.
+    /// Returns the number of operations that were delayed since the extra latency was set.
     pub(crate) fn slow_calls(&self) -> u64 {
         self.slow_calls.load(Ordering::Relaxed)
     }
@@ -46,7 +46,7 @@ impl DiskSpeed {
     }
 }
 
-/// A store that counts what the disk refused.
+/// A `Store` wrapper that counts failed operations.
 pub(crate) struct WatchedStore<S> {
     pub(crate) inner: S,
     pub(crate) refusals: Arc<AtomicU64>,
@@ -87,7 +87,8 @@ impl<S: Store> Store for WatchedStore<S> {
     }
 
     fn disk_bytes(&self) -> Result<u64, StoreError> {
-        // Asked for reports alone: nobody learns from it that the disk has failed.
+        // Errors are not counted here. Only status reports use this value, so the node does not learn of a
+        // disk failure from it.
         self.inner.disk_bytes()
     }
 }

@@ -1,11 +1,11 @@
-//! A host that stands still.
+//! Suspends all tasks of a simulated host, as `SIGSTOP` does to a process.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Waker;
 
 use parking_lot::Mutex;
 
-/// Whether a host stands still, and who waits for it to go on.
+/// Tracks whether a host is frozen, and which of its tasks to wake when it resumes.
 #[derive(Default)]
 pub(crate) struct Freezer {
     frozen: AtomicBool,
@@ -14,7 +14,7 @@ pub(crate) struct Freezer {
 }
 
 impl Freezer {
-    /// Stops all tasks of the host, or lets them go on.
+    /// Freezes or resumes all tasks of the host.
     pub(crate) fn set(&self, frozen: bool) {
         self.frozen.store(frozen, Ordering::Relaxed);
         if frozen {
@@ -26,12 +26,12 @@ impl Freezer {
         }
     }
 
-    /// Whether a task wanted to run since the host stands still.
+    /// Returns whether any task tried to run since the host was last frozen.
     pub(crate) fn held_something(&self) -> bool {
         self.held.load(Ordering::Relaxed)
     }
 
-    /// Whether the host stands still; then it wakes the task once it goes on.
+    /// Returns whether the host is frozen. If it is, `task` is woken when the host resumes.
     pub(super) fn holds(&self, task: &Waker) -> bool {
         let frozen = self.frozen.load(Ordering::Relaxed);
         if frozen {

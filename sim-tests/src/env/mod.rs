@@ -1,4 +1,4 @@
-//! The simulated side of the node's and the client's seams.
+//! Simulated clocks, disks, networks and task spawning for the nodes and clients of the full level.
 
 mod clock;
 mod connector;

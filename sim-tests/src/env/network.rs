@@ -1,4 +1,4 @@
-//! TCP on turmoil's network.
+//! Implements the node's `Network` trait with turmoil's simulated TCP.
 
 use std::io;
 
@@ -9,13 +9,13 @@ use turmoil::net::{TcpListener, TcpStream};
 use super::stream::SimStream;
 use super::wire::Wire;
 
-/// The network of the simulated host it is used on.
+/// A simulated host's interface to the network.
 #[derive(Clone)]
 pub(crate) struct SimNetwork {
     pub(crate) wire: Wire,
-    /// The name of the host.
+    /// The name of the local host.
     pub(crate) host: String,
-    /// It finds hosts that have moved, as clients do through a name service.
+    /// Whether to dial a moved host at its new address, as a client does through service discovery.
     pub(crate) follows: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Tasks on a simulated host.
+//! Spawns tasks on a simulated host.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -11,8 +11,7 @@ use sojourn_node::env::Spawn;
 use super::disk::DiskSpeed;
 use super::freeze::Freezer;
 
-/// Tasks belong to the host that spawned them, die with it and stand still
-/// while it does. What may wait for a disk runs after the disk's time.
+/// Spawns tasks that freeze and die with their host. Blocking work runs after a simulated disk latency.
 pub(crate) struct SimSpawn {
     pub(crate) freezer: Arc<Freezer>,
     pub(crate) disk: Arc<DiskSpeed>,
@@ -29,7 +28,7 @@ impl Spawn for SimSpawn {
         self.spawn(
             "disk",
             Box::pin(async move {
-                // Timers tell milliseconds apart, no less.
+                // Skip shorter latencies, because tokio's timers have a resolution of one millisecond.
                 if wait >= Duration::from_millis(1) {
                     tokio::time::sleep(wait).await;
                 }
@@ -39,7 +38,7 @@ impl Spawn for SimSpawn {
     }
 }
 
-/// A future that is not polled while its host stands still.
+/// A future that is not polled while its host is frozen.
 pub(crate) struct Freezable<F> {
     pub(crate) freezer: Arc<Freezer>,
     pub(crate) task: F,

@@ -1,4 +1,4 @@
-//! A turmoil connection that feels the faults of the wire.
+//! Applies injected network faults to turmoil's TCP streams.
 
 use std::future::Future;
 use std::io;
@@ -13,17 +13,17 @@ use turmoil::net::TcpStream;
 
 use super::wire::{Line, Wire};
 
-/// What one read takes from the connection at most.
+/// The maximum number of bytes to read from the underlying stream at a time.
 const READ_BYTES_MAX: usize = 16 << 10;
 
-/// See the module.
+/// A TCP stream whose data can be held back or delayed, and which a fault can reset.
 pub(crate) struct SimStream {
     inner: TcpStream,
     wire: Wire,
     line: Arc<Line>,
-    /// Arrived and not yet handed on.
+    /// Bytes read from `inner` but not yet returned to the caller.
     arrived: BytesMut,
-    /// Until when what has arrived waits, because it was lost at first.
+    /// Delays the buffered bytes, to simulate the retransmission of a lost segment.
     late: Option<Pin<Box<Sleep>>>,
 }
 
@@ -37,7 +37,7 @@ impl SimStream {
         if self.line.is_broken() { Err(io::ErrorKind::ConnectionReset.into()) } else { Ok(()) }
     }
 
-    /// Fills `arrived`; it stays empty at the end of the stream.
+    /// Reads from the underlying stream into `read_buffer`. The buffer stays empty at the end of the stream.
     fn poll_arrive(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut bytes = [0; READ_BYTES_MAX];
         let mut buffer = ReadBuf::new(&mut bytes);
@@ -57,6 +57,7 @@ impl AsyncRead for SimStream {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         self.check()?;
+        // Register the waker first, so that a reset or the end of a fault wakes this task.
         self.line.wait(context.waker());
         if self.wire.is_held((self.line.to, self.line.from)) {
             return Poll::Pending;

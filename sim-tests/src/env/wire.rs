@@ -1,8 +1,8 @@
-//! What faults do to messages between hosts, below TLS and above turmoil.
+//! Injects network faults between hosts, in a layer below TLS and above turmoil.
 //!
-//! turmoil drops messages between two hosts. What it cannot do happens here: to
-//! hold one direction alone, to break the connections between two hosts, to make
-//! a lost message cost the pause after which it is sent again.
+//! turmoil can drop the messages between two hosts. This module adds what turmoil cannot do: holding back
+//! messages in only one direction, resetting the connections between two hosts, and turning packet loss into
+//! a retransmission delay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -17,28 +17,28 @@ use tokio::sync::watch;
 
 use crate::record::Tale;
 
-/// A host, by the order in which it was added to the simulation.
+/// Identifies a host by the order in which it was added to the simulation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct HostId(pub(crate) u16);
 
-/// What a fault does to messages from one host to another.
+/// The effect of a fault on the messages from one host to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// They are lost; turmoil does it.
+    /// Messages are dropped. turmoil implements this effect.
     Drop,
-    /// They wait.
+    /// Messages are held back until the fault ends.
     Hold,
-    /// They take longer; turmoil does it.
+    /// Messages have extra latency. turmoil implements this effect.
     Slow,
 }
 
-/// One way between two hosts.
+/// One direction between two hosts, as `(sender, receiver)`.
 pub(crate) type Way = (HostId, HostId);
 
-/// A lost segment is sent again after this long at first (RFC 6298 has one second; Linux this).
+/// The initial retransmission timeout. RFC 6298 specifies one second, but Linux uses this value.
 const RETRANSMIT: Duration = Duration::from_millis(200);
 
-/// The state of all ways. Clones share it.
+/// Tracks the network faults and connections between all hosts. Clones share the same state.
 #[derive(Clone)]
 pub(crate) struct Wire {
     tale: Tale,
@@ -48,19 +48,19 @@ pub(crate) struct Wire {
 
 struct State {
     hosts: BTreeMap<IpAddr, HostId>,
-    /// By fault.
+    /// The effects on each link, by fault index.
     effects: BTreeMap<Way, BTreeMap<usize, Effect>>,
-    /// The fault, and of a thousand messages how many.
+    /// The active packet loss fault: its index, and its loss rate in parts per thousand.
     loss: Option<(usize, u16)>,
     observed: BTreeSet<usize>,
     lines: BTreeMap<u64, Arc<Line>>,
     lines_opened: u64,
     rng: StdRng,
-    /// By the name of a host that has moved: its port.
+    /// The new port of each host that has moved, by host name.
     moved: BTreeMap<String, u16>,
 }
 
-/// One end of a connection.
+/// One host's end of a TCP connection.
 pub(super) struct Line {
     number: u64,
     pub(super) from: HostId,
@@ -91,12 +91,12 @@ impl Wire {
         id
     }
 
-    /// A host listens at another port from its next start on.
+    /// Makes a host listen on another port from its next start.
     pub(crate) fn move_host(&self, name: &str, port: u16) {
         self.state.lock().moved.insert(name.to_owned(), port);
     }
 
-    /// Where a `host:port` is by now.
+    /// Returns the current address of `host:port`, which differs if the host has moved.
     pub(crate) fn follow(&self, authority: &str) -> String {
         let moved = authority.rsplit_once(':').and_then(|(host, _)| {
             let port = self.state.lock().moved.get(host).copied()?;
@@ -105,7 +105,7 @@ impl Wire {
         moved.unwrap_or_else(|| authority.to_owned())
     }
 
-    /// Lets a fault act on ways.
+    /// Applies `effect` to `links` until the fault with index `fault` is cleared.
     pub(crate) fn affect(&self, fault: usize, ways: &[Way], effect: Effect) {
         let mut state = self.state.lock();
         for way in ways {
@@ -113,7 +113,7 @@ impl Wire {
         }
     }
 
-    /// Ends all that a fault does to messages.
+    /// Removes all effects of a fault, and wakes the tasks that it blocked.
     pub(crate) fn relieve(&self, fault: usize) {
         {
             let mut state = self.state.lock();
@@ -126,12 +126,12 @@ impl Wire {
         self.wake_all();
     }
 
-    /// Of a thousand messages so many are lost.
+    /// Starts packet loss on all links, at a rate of `permille` per thousand messages.
     pub(crate) fn lose(&self, fault: usize, permille: u16) {
         self.state.lock().loss = Some((fault, permille));
     }
 
-    /// The ways on which everything is lost now.
+    /// Returns the links that currently drop all messages.
     pub(crate) fn dropped(&self) -> BTreeSet<Way> {
         let state = self.state.lock();
         let drops =
@@ -139,13 +139,13 @@ impl Wire {
         state.effects.iter().filter(|(_, effects)| drops(effects)).map(|(way, _)| *way).collect()
     }
 
-    /// Whether a fault acts on messages from or to a host.
+    /// Returns whether any fault affects messages to or from `host`.
     pub(crate) fn is_affected(&self, host: HostId) -> bool {
         let state = self.state.lock();
         state.loss.is_some() || state.effects.keys().any(|(from, to)| *from == host || *to == host)
     }
 
-    /// Breaks all connections between two hosts; says whether there were any.
+    /// Resets all connections between two hosts. Returns whether there were any.
     pub(crate) fn reset(&self, a: HostId, b: HostId) -> bool {
         let lines: Vec<_> = self.state.lock().lines.values().cloned().collect();
         let between = |line: &&Arc<Line>| [(a, b), (b, a)].contains(&(line.from, line.to));
@@ -157,7 +157,7 @@ impl Wire {
         !hit.is_empty()
     }
 
-    /// Faults whose effect some message has felt since the last call.
+    /// Returns the faults that have affected a message since the previous call.
     pub(crate) fn take_observed(&self) -> BTreeSet<usize> {
         std::mem::take(&mut self.state.lock().observed)
     }
@@ -180,7 +180,7 @@ impl Wire {
         self.state.lock().lines.remove(&line.number);
     }
 
-    /// Waits until messages may pass to a host, as the first message of a connection does.
+    /// Waits until no fault holds back messages between two hosts, as a TCP handshake would.
     pub(super) async fn admit(&self, local: IpAddr, peer: IpAddr) {
         let mut changes = self.changes.subscribe();
         let way = {
@@ -202,7 +202,7 @@ impl Wire {
         self.feel((line.from, line.to));
     }
 
-    /// Data has arrived; says how long it has to wait because it was lost at first.
+    /// Traces a read of `bytes` bytes. Returns a retransmission delay if packet loss hits the data.
     pub(super) fn read(&self, line: &Line, bytes: usize) -> Option<Duration> {
         self.tale.trace(&("read", line.number, bytes));
         let mut state = self.state.lock();
@@ -219,7 +219,7 @@ impl Wire {
         state.effects.get(&way).is_some_and(|effects| effects.values().any(|effect| *effect == Effect::Hold))
     }
 
-    /// Notes which faults a message on a way feels.
+    /// Marks all faults on `link` as observed, because a message is using it.
     fn feel(&self, way: Way) {
         let mut state = self.state.lock();
         let faults: Vec<usize> =
@@ -239,7 +239,7 @@ impl Line {
         self.broken.load(Ordering::Relaxed)
     }
 
-    /// Wakes the task when the state of the line changes.
+    /// Registers `task` to be woken when the connection is reset or a fault ends.
     pub(super) fn wait(&self, task: &Waker) {
         let mut wakers = self.wakers.lock();
         if !wakers.iter().any(|known| known.will_wake(task)) {

@@ -1,4 +1,4 @@
-//! What the parts of a full-level run know of each other.
+//! The state through which the clients, the observer and the faults of a full-level run coordinate.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -11,25 +11,25 @@ use crate::ids::KnownIds;
 use crate::plan::{NodeId, SessionId};
 use crate::record::IdName;
 
-/// How far the run is.
+/// The current phase of a full-level run, including startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
-    /// Nodes join, clients connect.
+    /// Nodes join the cluster, and clients connect.
     Start,
-    /// Operations and faults.
+    /// Clients send the planned requests while faults are injected.
     Chaos {
-        /// When it began, in microseconds.
+        /// When the chaos phase started, in microseconds.
         at_us: u64,
     },
-    /// Faults end.
+    /// All faults end, and the replicas converge.
     Heal,
-    /// Fresh operations.
+    /// New requests must succeed in every region.
     Liveness,
-    /// Every session is read at every node.
+    /// Every session is read on every node.
     Comparison,
 }
 
-/// What the operators are to do with a backup.
+/// The step that a region's backup operator should perform next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Backup {
     Make {
@@ -38,13 +38,13 @@ pub(super) enum Backup {
     Restore {
         region: usize,
     },
-    /// Nothing. The last restore has brought so many records.
+    /// No backup is in progress. The last restore imported `records` records.
     Done {
         records: usize,
     },
 }
 
-/// What a node said of itself last.
+/// The latest status that the observer read from a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Report {
     pub(super) at_us: u64,
@@ -52,44 +52,45 @@ pub(super) struct Report {
     pub(super) replica: u32,
     pub(super) digests: BTreeMap<u16, u128>,
     pub(super) records: u64,
-    /// Writes of others that it holds back until they are due.
+    /// The size of the replicated writes that the node defers because their timestamps are in the future.
     pub(super) held_bytes: u64,
-    /// Partitions that are no longer its own and of which not every replica has all that it has.
+    /// The number of partitions that the node is handing over, and whose replicas do not all have its data
+    /// yet.
     pub(super) unconfirmed_partitions: u32,
 }
 
-/// A session that a client has made.
+/// What the clients know about a session that they created: its IDs and causal tokens.
 #[derive(Clone)]
 pub(super) struct Known {
     pub(super) ids: KnownIds,
     pub(super) secrets: BTreeMap<IdName, Secret>,
     pub(super) partition: u16,
-    /// The newest token that any client holds.
+    /// The causal token that any client received most recently.
     pub(super) newest: CausalToken,
-    /// The newest that each client holds.
+    /// The causal token that each client received most recently.
     pub(super) own: BTreeMap<u16, CausalToken>,
 }
 
 impl Known {
-    /// A session that was created under this id.
+    /// Starts tracking a session that was created with `id`.
     pub(super) fn new(id: Secret, token: CausalToken) -> Self {
         let (ids, secrets) = (KnownIds::default(), BTreeMap::from([(IdName::First, id)]));
         Self { ids, secrets, partition: partition_of(&token), newest: token, own: BTreeMap::new() }
     }
 
-    /// A rotation gave it this id.
+    /// Adds the new ID that a rotation assigned to the session.
     pub(super) fn give(&mut self, name: IdName, id: Secret) {
         self.ids.give(name);
         self.secrets.insert(name, id);
     }
 }
 
-/// See the module.
+/// The state that all hosts of a full-level run share outside the simulated network.
 pub(super) struct Board {
-    /// Sessions with lower numbers are the plan's; the others are of the liveness phase.
+    /// The number of sessions in the plan. Sessions with higher numbers belong to the liveness phase.
     pub(super) planned_sessions: u32,
     pub(super) stage: watch::Sender<Stage>,
-    /// The region under load, if one is.
+    /// The region that an overload fault currently targets, if any.
     pub(super) overload: watch::Sender<Option<usize>>,
     pub(super) backup: watch::Sender<Backup>,
     pub(super) state: Mutex<State>,
@@ -98,43 +99,44 @@ pub(super) struct Board {
 #[derive(Default)]
 pub(super) struct State {
     pub(super) reports: BTreeMap<NodeId, Report>,
-    /// By replica id; an id is never used again.
+    /// The node of each replica ID. Replica IDs are never reused.
     pub(super) replicas: BTreeMap<u32, NodeId>,
-    /// Nodes that the membership has active.
+    /// The number of active members in the latest member list that the observer read.
     pub(super) active: usize,
     pub(super) sessions: BTreeMap<SessionId, Known>,
-    /// Sessions whose creation is under way: each is made once, under one id.
+    /// The sessions whose create request is in flight. This ensures that each session is created once, with
+    /// one ID.
     pub(super) being_made: BTreeSet<SessionId>,
     pub(super) clients_connected: usize,
     pub(super) clients_done: usize,
-    /// Change feeds that are followed.
+    /// The number of regions whose change feed client has connected.
     pub(super) feeds_begun: usize,
     pub(super) regions_alive: usize,
-    /// Keys of Redis clients whose sessions were ended.
+    /// The Redis keys of the browser sessions that were logged out.
     pub(super) redis_ended: Vec<String>,
-    /// Regions that have looked whether one of them is back.
+    /// The number of regions that have verified that no key in `redis_deleted_keys` came back.
     pub(super) redis_checked: usize,
-    /// Regions whose Redis clients have finished their steps.
+    /// The number of regions whose Redis clients have finished their tasks.
     pub(super) redis_regions_done: usize,
-    /// Regions whose Redis clients have read every key for the comparison.
+    /// The number of regions whose Redis clients have read every key for the comparison.
     pub(super) redis_regions_compared: usize,
     pub(super) redis_requests: usize,
     pub(super) redis_connections: usize,
-    /// Nodes that run without being members. No Redis client is given their address.
+    /// The nodes that run without being members. Redis clients never connect to them.
     pub(super) outsiders: BTreeSet<NodeId>,
-    /// Of each node that was read for the comparison, the sessions that it did not tell.
+    /// For each node probed in the comparison phase, the sessions that could not be read yet.
     pub(super) unread: BTreeMap<NodeId, Vec<SessionId>>,
     pub(super) load_answers: u64,
-    /// Changes of the membership that an operator is to make, in order.
+    /// The membership changes that the operator has yet to commit, in order.
     pub(super) changes: VecDeque<Change>,
-    /// How many of them were made.
+    /// The number of membership changes that the cluster has applied or rejected.
     pub(super) changes_made: u64,
     pub(super) changes_asked: u64,
     pub(super) refusals: Vec<String>,
 }
 
 impl State {
-    /// Whether a node has told all sessions that it holds for the comparison.
+    /// Returns whether the comparison phase has read all sessions that `node` stores.
     pub(super) fn is_compared(&self, node: NodeId) -> bool {
         self.unread.get(&node).is_some_and(Vec::is_empty)
     }
@@ -152,7 +154,7 @@ impl Board {
         }
     }
 
-    /// The plan's sessions that have been made.
+    /// Returns the plan's sessions that have been created so far.
     pub(super) fn planned(&self) -> Vec<(SessionId, Known)> {
         let state = self.state.lock();
         let planned = state.sessions.range(..SessionId(self.planned_sessions));
@@ -163,14 +165,15 @@ impl Board {
         *self.stage.borrow()
     }
 
-    /// Waits for a stage; says which one it is then.
+    /// Waits until the stage satisfies `reached`, and returns that stage.
     pub(super) async fn wait_for(&self, reached: impl FnMut(&Stage) -> bool) -> Stage {
         let mut stage = self.stage.subscribe();
-        // The sender is this board's.
+        // The wait cannot fail, because `self` owns the sender.
         stage.wait_for(reached).await.map_or(Stage::Comparison, |stage| *stage)
     }
 
-    /// Asks for a change of the membership; returns how many must have been made for it to be.
+    /// Queues a membership change for the operator, and returns its sequence number. The change is complete
+    /// once `changes_completed` reaches that number.
     pub(super) fn ask_for(&self, change: Change) -> u64 {
         let mut state = self.state.lock();
         state.changes.push_back(change);
@@ -179,7 +182,7 @@ impl Board {
     }
 }
 
-/// The partition that a causal token is about: a varint after the version byte.
+/// Decodes the partition of a causal token, which is the varint after the version byte.
 fn partition_of(token: &CausalToken) -> u16 {
     let mut partition = 0;
     for (byte, shift) in token.as_bytes().iter().skip(1).zip((0_u32..).step_by(7)) {

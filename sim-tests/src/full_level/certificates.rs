@@ -1,4 +1,4 @@
-//! Certificates of a simulated cluster: made anew for each run, the same in each.
+//! Generates the certificates and key files of a simulated cluster. Each run generates the same ones.
 
 use std::path::PathBuf;
 
@@ -10,37 +10,39 @@ use super::clients::stranger;
 use super::config::REDIS_PASSWORD;
 use crate::interpose::with_seed;
 
-/// The cluster's id.
+/// The ID of the simulated cluster.
 pub(super) const CLUSTER_ID: &str = "sim";
-/// The name of the clients whose calls are planned.
+/// The name in the certificate of the clients that send the plan's requests.
 pub(super) const CLIENT: &str = "sim";
-/// Seeds keys and signatures, in every run alike: how long they are must not depend on the plan.
+/// The seed for keys and signatures. It is the same in every run, because their lengths must not depend on
+/// the plan.
 const SEED: u64 = 0x736f_6a6f_7572_6e00;
 
-/// Why certificates could not be made.
+/// An error while creating the certificates.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CertificateError {
-    /// The files cannot be written.
+    /// A file could not be written.
     #[error("cannot write certificates: {0}")]
     Io(#[from] std::io::Error),
-    /// The generator refused.
+    /// A key or certificate could not be generated.
     #[error("cannot generate certificates: {0}")]
     Generate(#[from] rcgen::Error),
-    /// The client cannot read them.
+    /// The client library could not load the generated files.
     #[error("cannot read certificates: {0}")]
     Read(#[from] sojourn_client::Error),
 }
 
-/// A folder with an authority and the certificates that it signed.
+/// A CA, and the temporary directory that stores its certificates and the cluster's key files.
 pub(super) struct Authority {
     folder: tempfile::TempDir,
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
 
 impl Authority {
-    /// Makes an authority and a cluster key in a temporary folder.
+    /// Generates a CA and the cluster key files in a temporary directory.
     pub(super) fn new() -> Result<Self, CertificateError> {
-        // In a thread of its own, because how often a name is taken already is up to others.
+        // Use another thread, so that no seeded randomness is consumed. How often a random name is already
+        // taken depends on other processes.
         let folder = std::thread::spawn(tempfile::tempdir).join();
         let folder = folder.unwrap_or_else(|_| Err(std::io::ErrorKind::Other.into()))?;
         let issuer = with_seed(SEED, || {
@@ -56,7 +58,7 @@ impl Authority {
         Ok(Self { folder, issuer })
     }
 
-    /// The certificate of a node.
+    /// Issues a node certificate, and returns the paths of its files.
     pub(super) fn node(&self, name: &str, region: &str) -> Result<TlsFiles, CertificateError> {
         self.issue(name, &format!("sojourn://{CLUSTER_ID}/node/{region}/{name}"))?;
         Ok(TlsFiles {
@@ -67,24 +69,24 @@ impl Authority {
         })
     }
 
-    /// The certificate of clients of a name.
+    /// Issues a client certificate for `name`, and returns the client's TLS configuration.
     pub(super) fn client(&self, name: &str) -> Result<TlsConfig, CertificateError> {
         self.issue(name, &format!("sojourn://{CLUSTER_ID}/client/{name}"))?;
         let (ca, cert, key) = (self.file("ca", "crt"), self.file(name, "crt"), self.file(name, "key"));
         TlsConfig::from_files(&ca, &cert, &key).map_err(|error| sojourn_client::Error::from(error).into())
     }
 
-    /// The file of the cluster key.
+    /// Returns the path of the cluster key file.
     pub(super) fn cluster_key(&self) -> PathBuf {
         self.file("cluster", "key")
     }
 
-    /// The file of another cluster's key.
+    /// Returns the path of a key file that belongs to a different cluster.
     pub(super) fn another_key(&self) -> PathBuf {
         self.file("another", "key")
     }
 
-    /// A file with the grants of all clients.
+    /// Writes the grants file for all clients, and returns its path.
     pub(super) fn grants(&self) -> Result<PathBuf, CertificateError> {
         let grant = |client, namespace| {
             format!(
@@ -93,13 +95,13 @@ impl Authority {
             )
         };
         let file = self.file("grants", "toml");
-        // Redis clients without a name are the last one.
+        // The last grant applies to Redis clients that authenticate without a user name.
         let grants = [grant(CLIENT, "*"), grant(stranger::NAME, "elsewhere"), grant("default", "redis*")];
         std::fs::write(&file, grants.concat())?;
         Ok(file)
     }
 
-    /// A file with the password of Redis clients.
+    /// Writes the password file for Redis clients, and returns its path.
     pub(super) fn redis_password(&self) -> Result<PathBuf, CertificateError> {
         let file = self.file("redis", "password");
         std::fs::write(&file, REDIS_PASSWORD)?;
@@ -124,11 +126,12 @@ impl Authority {
     }
 }
 
-/// Has the parser of certificates build its tables, which it does once in a
-/// process, in another thread: each hash map moves the seeds of all later ones
-/// in its thread, and so the first run of a process would differ from the others.
+/// Makes the certificate parser build its lookup tables on another thread.
+///
+/// The parser builds them once per process, and each new hash map changes the seeds of later hash maps on its
+/// thread. Without this step, the first run in a process would differ from later runs.
 fn warm_up(certificate: Vec<u8>) {
     let parse = move || drop(PeerIdentity::from_certificate(&certificate, CLUSTER_ID));
-    // What it says of this certificate does not matter.
+    // Only the side effect matters, so the result is ignored.
     let _ = std::thread::spawn(parse).join();
 }

@@ -1,4 +1,4 @@
-//! The configuration of a simulated node, as the plan's shape has it.
+//! Builds a simulated node's configuration from the plan.
 
 use sojourn_node::config::Config;
 
@@ -6,21 +6,21 @@ use super::certificates::{Authority, CLUSTER_ID};
 use crate::plan::{Plan, has_redis_workload};
 use crate::run::RunError;
 
-/// Where every node listens.
+/// The gRPC port of every node, until a fault moves the node.
 pub(super) const PORT: u16 = 7000;
 
-/// Where every node takes Redis clients, if it does.
+/// The Redis port of every node, in runs that have Redis clients.
 pub(super) const REDIS_PORT: u16 = 7100;
 
-/// Their password.
+/// The password that Redis clients authenticate with.
 pub(super) const REDIS_PASSWORD: &str = "correct-horse-battery";
 
-/// Where the node of a name is reached.
+/// Returns the initial `host:port` address of the node called `name`.
 pub(super) fn address(name: &str) -> String {
     format!("{name}:{PORT}")
 }
 
-/// The configuration of one node. `seeds` are names.
+/// Builds the configuration of one node. `seeds` contains node names, not addresses.
 pub(super) fn node_config(
     plan: &Plan,
     authority: &Authority,
@@ -70,7 +70,7 @@ pub(super) fn node_config(
     config.engine.block_bytes_max = shape.block_bytes_max;
     config.engine.cache_bytes_max = shape.cache_bytes_max;
     config.engine.clock_offset_max_ms = shape.clock_offset_ms_max;
-    // Or no session would be large enough to have its changes beside it on the disk.
+    // With the default threshold, no simulated session would be large enough to be stored with deltas.
     config.engine.base_bytes_min = 128;
     config.engine.delta_percent_max = 100;
     config.engine.verify_excerpts = true;

@@ -1,4 +1,4 @@
-//! Sessions as the plan speaks of them, as the client library and as the wire have them.
+//! Converts session content between the simulator's types, the client library's types and protobuf messages.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub(super) const NAMESPACE: &str = "sim";
 const COUNTER: &str = "n";
 const SET: &str = "s";
 
-/// What operation `number` writes; none if it is no change of content.
+/// Returns the changes that an operation writes, or `None` if `action` does not change session content.
 pub(super) fn changes(action: Action, number: usize) -> Option<Changes> {
     let changes = Changes::new();
     Some(match action {
@@ -34,7 +34,8 @@ pub(super) fn changes(action: Action, number: usize) -> Option<Changes> {
     })
 }
 
-/// The same for the wire.
+/// Returns the protobuf changes for an action on an attribute, a counter or a set. Returns `None` for all
+/// other actions.
 pub(super) fn wire_changes(action: Action, number: usize) -> Option<pb::Changes> {
     let mut changes = pb::Changes::default();
     let change = |add: Vec<bytes::Bytes>, remove| pb::SetChange { name: SET.to_owned(), add, remove };
@@ -55,7 +56,8 @@ pub(super) fn wire_changes(action: Action, number: usize) -> Option<pb::Changes>
     Some(changes)
 }
 
-/// What a reader of the client library sees, and by which id if that is the session's.
+/// Converts a session from the client library to its observed content. `id` is the presented ID, or `None` if
+/// a rotation has replaced it.
 pub(super) fn content(session: &Session, id: Option<IdName>) -> Content {
     let text = |(name, value): (&String, &Value)| (name.clone(), readable(value.as_bytes()));
     let members = session.sets.get(SET).into_iter().flatten();
@@ -70,7 +72,8 @@ pub(super) fn content(session: &Session, id: Option<IdName>) -> Content {
     }
 }
 
-/// What a node shows of a session to whoever has an id of it; none if it did not say.
+/// Converts the response to a `Get` with `id` to the observed session state. Returns `None` if the response
+/// reveals nothing about the session.
 pub(super) fn shown_by(answer: Result<pb::GetResponse, Status>, id: IdName) -> Option<Shown> {
     match answer {
         Ok(answer) => {

@@ -1,4 +1,5 @@
-//! Calls to one certain node, with a node's own certificate: for looking, not for clients.
+//! Sends RPCs to one specific node, bypassing the client library. The RPCs authenticate with that node's own
+//! certificate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,10 +25,11 @@ use super::node::SimNode;
 use crate::env::{DiskSpeed, Freezer, SimNetwork, SimSpawn};
 use crate::plan::Latency;
 
-/// How long a call may take.
+/// The timeout of each RPC.
 const TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// A way to one node that no fault touches.
+/// A gRPC client for one specific node, used to observe the node, propose membership changes and retry
+/// writes.
 pub(super) struct Insider {
     channels: TlsChannels,
     address: String,
@@ -35,7 +37,7 @@ pub(super) struct Insider {
 }
 
 impl Insider {
-    /// From the host of a name to a node.
+    /// Creates a client that connects from `host` to `node`.
     pub(super) fn new(host: &str, node: &SimNode) -> Result<Self, String> {
         let env = Environment {
             clock: node.clock.clone(),
@@ -78,7 +80,7 @@ impl Insider {
         within(SessionServiceClient::new(self.channel()).update(request)).await
     }
 
-    /// Makes a change of the membership; only the leader does.
+    /// Proposes a membership change. Only the Raft leader accepts the proposal.
     pub(super) async fn propose(&self, change: &Change) -> Result<ChangeOutcome, Status> {
         let malformed = |error: serde_json::Error| Status::internal(error.to_string());
         let change = serde_json::to_vec(change).map_err(malformed)?.into();

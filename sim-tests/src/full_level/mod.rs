@@ -1,8 +1,8 @@
-//! The full level: the shipped node and client library on turmoil.
+//! The full level: runs the production node and client library on turmoil.
 //!
-//! Each node is a host that runs `sojourn_node::run::run` (TLS, gRPC, Raft, the
-//! engine over a simulated disk); the clients of a region share a host. One more
-//! host, which no fault touches, looks at every node and stands in for the operator.
+//! Each node is a host that runs `sojourn_node::run::run`, with TLS, gRPC, Raft and the engine on a simulated
+//! disk. The clients of a region share one host. An additional host, which network partitions do not affect,
+//! observes every node and acts as the operator.
 
 mod board;
 mod certificates;
@@ -23,7 +23,7 @@ use crate::plan::Plan;
 use crate::record::{Outcome, Recorder, Tale};
 use crate::run::RunError;
 
-/// Runs a plan. Needs a thread that has not drawn any randomness yet.
+/// Runs a plan at the full level. The calling thread must not have used any randomness yet.
 pub(crate) fn run(plan: &Plan, recorder: Recorder) -> Result<Outcome, RunError> {
     interpose::begin(plan.seed).map_err(RunError)?;
     let tale = Tale::new(recorder);

@@ -1,4 +1,4 @@
-//! One simulated node: what of it outlives its crashes, and how it starts.
+//! A simulated node at the full level: its persistent state and its startup.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -17,48 +17,47 @@ use crate::env::{
 use crate::plan::NodeId;
 use crate::record::{Happening, NodeState, Tale};
 
-/// Whether a node's software runs.
+/// The state of a node's process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Life {
-    /// It does.
     Running,
-    /// It ended in order, as it was told to.
+    /// The process shut down gracefully on request.
     Stopped,
-    /// It ended itself; why.
+    /// The process exited with this error.
     Failed(String),
-    /// The host is off.
+    /// The host is powered off.
     Off,
 }
 
-/// See the module.
+/// A simulated node's configuration, disk, clock and state, all of which persist across crashes.
 pub(super) struct SimNode {
     pub(super) id: NodeId,
     pub(super) host: HostId,
     pub(super) name: String,
     pub(super) region: usize,
     pub(super) clock: Arc<HostClock>,
-    /// What the clock is off by without faults.
+    /// The clock's offset from true time when no fault is active, in milliseconds.
     pub(super) planned_offset_ms: i64,
     pub(super) disk: Mutex<SimDisk>,
     pub(super) disk_speed: Arc<DiskSpeed>,
     pub(super) freezer: Arc<Freezer>,
-    /// Calls that the disk has refused.
+    /// The number of disk operations that have failed.
     pub(super) refusals: Arc<AtomicU64>,
     pub(super) config: Config,
     pub(super) seed: u64,
     pub(super) starts: AtomicU32,
     pub(super) life: Mutex<Life>,
     pub(super) state: Mutex<NodeState>,
-    /// When it was found to have ended itself.
+    /// When the simulator last noticed that the process had exited, in microseconds.
     pub(super) failed_us: AtomicU64,
-    /// Starts up to this one are told to stop in order.
+    /// Requests a graceful shutdown of every process whose start number is at most this value.
     pub(super) stopped_starts: watch::Sender<u32>,
     pub(super) tale: Tale,
     pub(super) wire: Wire,
 }
 
 impl SimNode {
-    /// Tells a change of state; once.
+    /// Sets the node's state, and records an event if the state changed.
     pub(super) fn set_state(&self, state: NodeState) {
         let before = std::mem::replace(&mut *self.state.lock(), state);
         if before != state {
@@ -78,17 +77,17 @@ impl SimNode {
         *self.life.lock() == Life::Running
     }
 
-    /// How often it was started.
+    /// Returns how many times the node has been started.
     pub(super) fn starts(&self) -> u32 {
         self.starts.load(Ordering::Relaxed)
     }
 
-    /// Asks the present start to end in order.
+    /// Asks the current process to shut down gracefully.
     pub(super) fn stop(&self) {
         self.stopped_starts.send_replace(self.starts());
     }
 
-    /// The node's software, once; this is what its host runs.
+    /// Runs the node's process once. This is the main future of the node's turmoil host.
     pub(super) async fn run(self: Arc<Self>) {
         let start = self.starts.fetch_add(1, Ordering::Relaxed) + 1;
         *self.life.lock() = Life::Running;
@@ -98,7 +97,7 @@ impl SimNode {
             Ok(()) => Life::Stopped,
             Err(error) => Life::Failed(error.to_string()),
         };
-        // Whoever steps the simulation sees it, and ends the host's other tasks.
+        // Never return. `World::step` notices the new process state, and stops the host's other tasks.
         std::future::pending::<()>().await;
     }
 
@@ -110,13 +109,14 @@ impl SimNode {
         let store = Arc::new(SealedStore::open(watched, &key.at_rest_key(), &env.rng)?);
         let mut stopped = self.stopped_starts.subscribe();
         let shutdown = async move {
-            // The sender lives as long as this node.
+            // The wait cannot fail, because the node owns the sender.
             let _ = stopped.wait_for(|stopped| *stopped >= start).await;
         };
         sojourn_node::run::run(self.current_config(), env, store, shutdown).await
     }
 
-    /// Its file as the operator keeps it: with the addresses that nodes have now.
+    /// Returns the node's configuration with the current addresses of all nodes, as an operator would
+    /// maintain it.
     fn current_config(&self) -> Config {
         let mut config = self.config.clone();
         let node = &mut config.node;

@@ -1,4 +1,5 @@
-//! Looks at every node from a host that no fault touches.
+//! Samples and probes every node, and acts as the operator, from a host that network partitions do not
+//! affect.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -16,17 +17,17 @@ use super::node::SimNode;
 use crate::plan::SessionId;
 use crate::record::{Happening, NodeState, Sample, Shown};
 
-/// The observer's host.
+/// The name of the observer's host.
 pub(super) const HOST: &str = "observer";
-/// Between two looks at a node that takes calls.
+/// The interval between polls of a ready node during the chaos phase.
 const CALM_PAUSE: Duration = Duration::from_millis(2_000);
-/// Between two looks when something is waited for.
+/// The interval between polls while the run is waiting for something to change.
 const TENSE_PAUSE: Duration = Duration::from_millis(300);
 
-/// As long as a look goes on to another id, in microseconds.
+/// How long a probe may keep trying further IDs of a session, in microseconds.
 const LOOK_US_MAX: u64 = 1_000_000;
 
-/// Watches each node that comes through the channel, for ever.
+/// Spawns the operator task, and a monitoring task for each node received from `nodes`.
 #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
 pub(super) async fn observe(board: Arc<Board>, mut nodes: mpsc::UnboundedReceiver<Arc<SimNode>>) {
     let (operators, nodes_of_operator) = mpsc::unbounded_channel();
@@ -34,7 +35,7 @@ pub(super) async fn observe(board: Arc<Board>, mut nodes: mpsc::UnboundedReceive
     while let Some(node) = nodes.recv().await {
         let Ok(insider) = Insider::new(HOST, &node) else { continue };
         let insider = Arc::new(insider);
-        // The operator lives as long as this host.
+        // The send cannot fail, because the operator task lives as long as this host.
         let _ = operators.send((node.clone(), insider.clone()));
         tokio::spawn(watch(board.clone(), node, insider));
     }
@@ -62,11 +63,14 @@ async fn watch(board: Arc<Board>, node: Arc<SimNode>, insider: Arc<Insider>) {
     }
 }
 
+/// Reads a node's status and member list, updates its readiness, and records a sample.
 async fn look(board: &Board, node: &SimNode, insider: &Insider) {
     let start = node.starts();
     let status = insider.status().await;
     let members = insider.members().await;
     let (Ok(status), Ok(members)) = (status, members) else { return };
+    // Discard the responses if the node restarted, stopped or was paused in the meantime, because they no
+    // longer describe it.
     if node.starts() != start || !node.is_running() || node.state() == NodeState::Paused {
         return;
     }
@@ -110,7 +114,7 @@ fn sample(
     report: &Report,
 ) -> Sample {
     let mut hasher = Xxh3::new();
-    // Not their addresses, which nodes know before Raft has committed them.
+    // Leave out the addresses, because nodes can learn them before Raft has committed them.
     for member in &members.members {
         (member.replica_id, &member.name, member.state).hash(&mut hasher);
     }
@@ -127,7 +131,7 @@ fn sample(
     }
 }
 
-/// Reads one session in turn.
+/// Probes one session, chosen round-robin.
 async fn probe_one(board: &Board, node: &SimNode, insider: &Insider, round: usize) {
     let sessions = board.planned();
     let turn = (round + usize::from(node.id.0) * 7).checked_rem(sessions.len());
@@ -136,8 +140,8 @@ async fn probe_one(board: &Board, node: &SimNode, insider: &Insider, round: usiz
     }
 }
 
-/// Reads all sessions, or those that a node has not told when it was asked before. Returns those that it
-/// does not tell now.
+/// Probes all sessions, or only those that could not be read from `node` last time. Returns the sessions that
+/// still could not be read.
 async fn probe_all(board: &Board, node: &SimNode, insider: &Insider) -> Vec<SessionId> {
     let before = board.state.lock().unread.get(&node.id).cloned();
     let mut unread = Vec::new();
@@ -150,8 +154,9 @@ async fn probe_all(board: &Board, node: &SimNode, insider: &Insider) -> Vec<Sess
     unread
 }
 
-/// Reads a session at a node, if it holds the session's partition: another would ask one that does.
-/// False if it should have told the session and did not.
+/// Reads a session on `node` and records its state. Returns `false` if the read failed.
+///
+/// A node without a replica of the session's partition is skipped, because it would forward the read.
 async fn probe(board: &Board, node: &SimNode, insider: &Insider, session: SessionId, known: &Known) -> bool {
     let holds = |report: &Report| report.digests.contains_key(&known.partition);
     if !board.state.lock().reports.get(&node.id).is_some_and(holds) {
@@ -168,8 +173,8 @@ async fn probe(board: &Board, node: &SimNode, insider: &Insider, session: Sessio
     true
 }
 
-/// Looks by one id after another until one shows the session. None if the node did not
-/// say, or took too long.
+/// Tries the session's known IDs until one reveals the session's state. Returns `None` if the node fails,
+/// forwards the read, or takes too long.
 async fn shown(board: &Board, node: &SimNode, insider: &Insider, known: &Known) -> Option<Shown> {
     let began_us = node.tale.now_us();
     let mut seen = Shown::Absent;
@@ -182,7 +187,7 @@ async fn shown(board: &Board, node: &SimNode, insider: &Insider, known: &Known) 
             return None;
         }
         match shown_by(answer, id)? {
-            // This id is accepted for a grace; another one is the session's.
+            // This ID was replaced, but is still in its grace period. Keep looking for the current ID.
             Shown::Live(content) if content.id.is_none() => seen = Shown::Live(content),
             Shown::Rotated if seen == Shown::Absent => seen = Shown::Rotated,
             shown if is_by_id(&shown) => {}
@@ -195,14 +200,15 @@ async fn shown(board: &Board, node: &SimNode, insider: &Insider, known: &Known) 
     Some(seen)
 }
 
-/// Whether another id of the same session may show something else.
+/// Returns whether another ID of the same session could give a different result.
 fn is_by_id(shown: &Shown) -> bool {
     matches!(shown, Shown::Absent | Shown::Rotated)
 }
 
 type Operated = (Arc<SimNode>, Arc<Insider>);
 
-/// Makes the changes of the membership that are asked for, one after another.
+/// Commits the queued membership changes one at a time, by trying each running node until one accepts the
+/// proposal.
 async fn operate(board: Arc<Board>, mut nodes: mpsc::UnboundedReceiver<Operated>) {
     let mut known: Vec<Operated> = Vec::new();
     loop {
@@ -211,7 +217,7 @@ async fn operate(board: Arc<Board>, mut nodes: mpsc::UnboundedReceiver<Operated>
             known.push(node);
         }
         let Some(change) = board.state.lock().changes.front().cloned() else { continue };
-        // A node that is drained may lead all the same.
+        // Include nodes that are not ready, because a drained node can still be the Raft leader.
         let runs = |node: &SimNode| matches!(node.state(), NodeState::Up | NodeState::Unready);
         for (node, insider) in known.iter().filter(|(node, _)| runs(node)) {
             match insider.propose(&change).await {

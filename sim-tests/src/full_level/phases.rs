@@ -1,4 +1,4 @@
-//! The course of a run: start, chaos, heal, liveness, comparison.
+//! The phases of a full-level run: start, chaos, heal, liveness and comparison.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +9,21 @@ use crate::plan::has_redis_workload;
 use crate::record::{Happening, NodeState, Phase};
 use crate::run::RunError;
 
-/// How long the first nodes may take to join and the clients to connect.
+/// How long the initial nodes may take to join, and the clients to connect.
 const START_MS_MAX: u64 = 120_000;
-/// How long calls under way may go on after chaos, before nobody waits for them any longer.
+/// How long to wait for in-flight requests after the chaos phase.
 const LAST_CALLS_MS_MAX: u64 = 90_000;
-/// How long restarts and changes of the membership may take after chaos.
+/// How long restarts and membership changes may take after the chaos phase.
 const HEAL_MS_MAX: u64 = 120_000;
 const LIVENESS_MS_MAX: u64 = 60_000;
 const COMPARISON_MS_MAX: u64 = 60_000;
-/// How long a change feed may take to tell what its nodes hold: the client library asks again after two seconds.
+/// How long the change feed may take to deliver its remaining events. This allows for the client library's
+/// retry after two seconds.
 const FED_MS_MAX: u64 = 4_000;
 
-/// Runs all phases, or those up to the first broken invariant.
+/// Runs all phases, and stops early at the first invariant violation.
 pub(super) fn run(world: &mut World) -> Result<(), RunError> {
+    // Each region has one additional client, for the liveness phase.
     let connected = usize::from(world.plan.shape.clients) + world.plan.shape.regions.len();
     let up = await_all(world, START_MS_MAX, |world| {
         let nodes = world.nodes();
@@ -65,6 +67,8 @@ fn chaos(world: &mut World) -> Result<(), RunError> {
     Ok(())
 }
 
+/// Waits for the clients to finish and the replicas to converge, and then runs the liveness and comparison
+/// phases.
 fn after(world: &mut World) -> Result<(), RunError> {
     let clients = usize::from(world.plan.shape.clients);
     await_all(world, LAST_CALLS_MS_MAX, |world| world.board.state.lock().clients_done == clients)?;
@@ -75,6 +79,8 @@ fn after(world: &mut World) -> Result<(), RunError> {
     let healed_us = world.now_us();
     let converge_ms_max = world.plan.converge_ms_max;
     if !await_all(world, converge_ms_max, |world| converged(world, healed_us, false))? {
+        // Deferred writes can have timestamps hours ahead, so such a run cannot converge in time. It ends
+        // without a violation.
         if holds_back(world) {
             world.tale.tell(Happening::HeldBack);
             return Ok(());
@@ -109,7 +115,8 @@ fn after(world: &mut World) -> Result<(), RunError> {
     if !await_all(world, COMPARISON_MS_MAX, are_checked)? {
         return impossible(world, "I17", "Redis clients got no response");
     }
-    // What reading finds damaged is mended, and counted anew for a moment.
+    // The reads may have found corrupt records. Their repair changes the digests briefly, so wait for
+    // convergence again.
     let compared_us = world.now_us();
     if !await_all(world, converge_ms_max, |world| converged(world, compared_us, false))? {
         return impossible(world, "I17", "replicas are not equal in time after every session was read");
@@ -118,7 +125,7 @@ fn after(world: &mut World) -> Result<(), RunError> {
     Ok(())
 }
 
-/// Steps until something holds; false if it does not in time.
+/// Steps the simulation until `condition` is true or an invariant is violated. Returns `false` on timeout.
 fn await_all(world: &mut World, timeout_ms: u64, holds: impl Fn(&World) -> bool) -> Result<bool, RunError> {
     let deadline_us = world.now_us() + timeout_ms * 1_000;
     while !holds(world) {
@@ -137,8 +144,10 @@ fn all_up(world: &World) -> bool {
     world.members().iter().all(|node| node.state() == NodeState::Up)
 }
 
-/// Whether all nodes have said, since a moment, that they hold the same of each
-/// partition; not all nothing, unless every session may have expired.
+/// Returns whether all members have reported equal partition digests after `since_us`.
+///
+/// With `require_records`, at least one member must also store a record. Omit it when all sessions may have
+/// expired.
 fn converged(world: &World, since_us: u64, not_empty: bool) -> bool {
     let members = world.members();
     let state = world.board.state.lock();
@@ -152,14 +161,14 @@ fn converged(world: &World, since_us: u64, not_empty: bool) -> bool {
         && (!not_empty || reports.iter().any(|report| report.records > 0))
 }
 
-/// Whether every member has told all that it holds.
+/// Returns whether the comparison phase has read all sessions on every member.
 fn are_compared(world: &World) -> bool {
     let members = world.members();
     let state = world.board.state.lock();
     members.iter().all(|node| state.is_compared(node.id))
 }
 
-/// Whether a member holds writes back that are stamped ahead of its clock.
+/// Returns whether any member is deferring writes whose timestamps are ahead of its clock.
 fn holds_back(world: &World) -> bool {
     let members = world.members();
     let state = world.board.state.lock();
@@ -173,7 +182,8 @@ fn impossible(world: &World, invariant: &'static str, what: &str) -> Result<(), 
     Ok(())
 }
 
-/// How all nodes stand, for people.
+/// Describes the nodes' states, the diverged partitions and the rejected membership changes, for error
+/// messages.
 fn states(world: &World) -> String {
     let state = world.board.state.lock();
     let mut by_digests: BTreeMap<(u16, u128), Vec<&str>> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! All simulated hosts, and the hands that start and stop them.
+//! Creates, starts and stops the simulated hosts of a full-level run.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,33 +23,34 @@ use crate::plan::{Latency, NodeId, Plan};
 use crate::record::{Happening, LostDisk, NodeState, Tale};
 use crate::run::RunError;
 
-/// Messages arrive at the next tick after their delay is over.
+/// The length of one simulation step. A message arrives at the first tick after its latency has elapsed.
 const TICK: Duration = Duration::from_millis(5);
-/// How long a supervisor waits before it starts a node again.
+/// How long the simulated process supervisor waits before it restarts a node that exited.
 const REVIVAL_US: u64 = 2_000_000;
-/// Segments under way on one connection.
+/// The maximum number of TCP segments in flight on one connection.
 const SEGMENTS_MAX: usize = 4_096;
 
-/// The cluster key that a node is given.
+/// Which cluster key a node is configured with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Key {
-    /// The right one.
+    /// The key of this cluster.
     Clusters,
-    /// That of another cluster.
+    /// The key of a different cluster.
     Another,
 }
 
-/// See the module.
+/// A full-level simulation: the turmoil instance, its hosts and their shared state.
 pub(super) struct World {
     pub(super) plan: Arc<Plan>,
     pub(super) tale: Tale,
     pub(super) wire: Wire,
     pub(super) board: Arc<Board>,
     nodes: Arc<Mutex<Vec<Arc<SimNode>>>>,
-    /// Name and region by host; the observer has none.
+    /// The name and region of each host, indexed by `HostId`. The observer has no region.
     hosts: Vec<(String, Option<usize>)>,
-    /// Nodes that a fault has to itself.
+    /// The nodes that a fault has claimed for exclusive use, so that other faults skip them.
     pub(super) claimed: BTreeSet<NodeId>,
+    /// The links on which turmoil currently drops all messages.
     dropped: BTreeSet<Way>,
     watched: mpsc::UnboundedSender<Arc<SimNode>>,
     authority: Authority,
@@ -57,7 +58,7 @@ pub(super) struct World {
 }
 
 impl World {
-    /// The hosts that the plan's shape has.
+    /// Creates the observer, and the nodes and client hosts that the plan describes.
     pub(super) fn new(plan: Arc<Plan>, tale: Tale) -> Result<Self, RunError> {
         let authority = Authority::new().map_err(|error| RunError(error.to_string()))?;
         let sim = turmoil::Builder::new()
@@ -97,7 +98,7 @@ impl World {
         Ok(world)
     }
 
-    /// Lets simulated time go on by one tick.
+    /// Advances the simulation by one tick, and cleans up after nodes whose process has exited.
     pub(super) fn step(&mut self) -> Result<(), RunError> {
         self.drop_messages();
         self.sim.step().map_err(|error| RunError(format!("a simulated host failed: {error}")))?;
@@ -108,7 +109,7 @@ impl World {
             if matches!(node.life(), Life::Stopped | Life::Failed(_))
                 && self.sim.is_host_running(node.name.as_str())
             {
-                // The process is gone; the system closes its connections and keeps what it wrote.
+                // The process has exited. The OS closes its connections and keeps the data that it wrote.
                 self.end_process(&node);
                 node.set_state(if node.life() == Life::Stopped {
                     NodeState::Down
@@ -141,12 +142,12 @@ impl World {
         self.plan.shape.regions.get(region).map_or_else(String::new, |region| region.name.clone())
     }
 
-    /// Nodes that the membership should have.
+    /// Returns the nodes that should be members, which excludes removed nodes.
     pub(super) fn members(&self) -> Vec<Arc<SimNode>> {
         self.nodes().into_iter().filter(|node| node.state() != NodeState::Removed).collect()
     }
 
-    /// All hosts but the observer, with their region.
+    /// Returns every host except the observer, with its region.
     pub(super) fn placed_hosts(&self) -> Vec<(HostId, usize)> {
         let hosts = (0..).zip(&self.hosts);
         hosts.filter_map(|(number, (_, region))| Some((HostId(number), (*region)?))).collect()
@@ -156,7 +157,7 @@ impl World {
         (0..).zip(&self.hosts).map(|(number, _)| HostId(number)).collect()
     }
 
-    /// Adds a node, which starts at once.
+    /// Adds a node and starts it immediately.
     pub(super) fn add_node(
         &mut self,
         name: String,
@@ -171,7 +172,7 @@ impl World {
             .filter(|node| node.state() != NodeState::Removed)
             .map(|node| node.name.clone())
             .collect();
-        // The first nodes know each other; later ones know those that are there.
+        // The initial nodes use each other as seeds. Later nodes use the existing members.
         let first: Vec<String> = self.first_names();
         let founder = first.first().cloned().unwrap_or_default();
         let seeds = if seeds.len() < first.len() && first.contains(&name) { first } else { seeds };
@@ -216,12 +217,12 @@ impl World {
             }
         });
         self.join_network(name, Some(region));
-        // The observer lives as long as the simulation.
+        // The send cannot fail, because the observer lives as long as the simulation.
         let _ = self.watched.send(node);
         Ok(id)
     }
 
-    /// Starts a node that is off.
+    /// Starts a node. Its previous process is killed first if it is still running.
     pub(super) fn start(&mut self, node: &SimNode) {
         self.end_process(node);
         *node.life.lock() = Life::Running;
@@ -229,7 +230,8 @@ impl World {
         self.sim.bounce(node.name.as_str());
     }
 
-    /// Starts nodes that ended themselves although no fault has them, as a supervisor would.
+    /// Restarts the nodes that exited with an error, as a process supervisor would. Nodes claimed by a fault
+    /// are skipped.
     pub(super) fn revive(&mut self) {
         let due = |node: &SimNode| self.now_us() > node.failed_us.load(Ordering::Relaxed) + REVIVAL_US;
         let failed = |node: &Arc<SimNode>| {
@@ -239,7 +241,7 @@ impl World {
         failed.iter().for_each(|node| self.start(node));
     }
 
-    /// Takes the power from a node: its peers hear nothing, and what was not synced is gone.
+    /// Simulates a power loss. The node's peers are not notified, and unsynced data is lost.
     pub(super) fn cut_power(&mut self, node: &SimNode, crash: Crash) {
         self.end_silently(node);
         *node.life.lock() = Life::Off;
@@ -249,11 +251,11 @@ impl World {
         self.tale.tell(Happening::DiskLost { node: node.id, lost: LostDisk::Unsynced });
     }
 
-    /// Ends a node's tasks and closes its connections, as a system does with a process.
+    /// Stops a node's tasks and resets its connections, as the OS does when a process exits.
     ///
-    /// tokio drops tasks in an order that depends on how many this process has
-    /// spawned before, so nothing that they say at their end may get through:
-    /// connections are broken before, in an order that is always the same.
+    /// tokio drops tasks in an order that depends on how many tasks this process has spawned before. To keep
+    /// runs deterministic, nothing that the tasks send while being dropped may be delivered. So the
+    /// connections are reset first, in a fixed order.
     fn end_process(&mut self, node: &SimNode) {
         for host in self.all_hosts() {
             self.wire.reset(node.host, host);
@@ -261,7 +263,7 @@ impl World {
         self.end_silently(node);
     }
 
-    /// Ends a node's tasks while it cannot be heard.
+    /// Stops a node's tasks while the node is partitioned from all hosts, so that its peers notice nothing.
     fn end_silently(&mut self, node: &SimNode) {
         let others: Vec<String> =
             self.hosts.iter().filter(|(name, _)| *name != node.name).map(|(name, _)| name.clone()).collect();
@@ -272,11 +274,12 @@ impl World {
         for other in &others {
             self.sim.repair(node.name.as_str(), other.as_str());
         }
-        // What other faults drop is dropped again before the next tick.
+        // The repairs above also healed the network partitions of active faults. Forget those links, so that
+        // the next step partitions them again.
         self.dropped.retain(|(from, to)| *from != node.host && *to != node.host);
     }
 
-    /// Makes all ways between regions slower by so much.
+    /// Sets the latency between regions to the plan's value plus `extra_ms`.
     pub(super) fn delay(&self, extra_ms: u64) {
         let hosts = self.placed_hosts();
         for (a, from) in &hosts {
@@ -332,7 +335,8 @@ impl World {
         self.join_network(name, Some(region));
     }
 
-    /// Gives a host that turmoil knows already its ways to all others.
+    /// Registers a host that turmoil already knows with the fault layer, and sets its latency to all other
+    /// hosts.
     fn join_network(&mut self, name: String, region: Option<usize>) {
         let id = self.wire.add_host(self.sim.lookup(name.as_str()));
         self.hosts.push((name, region));
@@ -354,7 +358,7 @@ impl World {
         self.hosts.get(usize::from(host.0)).map(|(name, _)| name.as_str())
     }
 
-    /// Has turmoil drop what the wire says, no more and no less.
+    /// Updates turmoil's network partitions to match the links that the fault layer wants dropped.
     fn drop_messages(&mut self) {
         let wanted = self.wire.dropped();
         if wanted == self.dropped {

@@ -1,9 +1,9 @@
-//! Randomness and time of the operating system, replaced for a simulation's thread.
+//! Replaces the operating system's randomness and time on a simulation's thread.
 //!
-//! Libraries ask the system past every seam: the seeds of hash maps, the keys of
-//! TLS handshakes, openraft's generator, the moment at which a certificate is
-//! judged. In a thread that called [`begin`] all of these come from a seed and
-//! from simulated time; in every other thread nothing changes.
+//! Some libraries bypass the injected environment and query the OS directly. Examples are hash map seeds, TLS
+//! handshake keys, openraft's random number generator and the time used to validate certificates. On a thread
+//! that has called [`activate`], these values come from a seed and from simulated time. Other threads are
+//! unaffected.
 
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 mod symbols;
@@ -12,22 +12,23 @@ use std::cell::Cell;
 
 use crate::record::EPOCH_MS;
 
-// Constant initialisers and no destructors: these are read inside of system calls.
+// These are read inside intercepted libc calls, so they need constant initializers and no destructors.
 thread_local! {
     static ACTIVE: Cell<bool> = const { Cell::new(false) };
     static GENERATOR: Cell<u64> = const { Cell::new(0) };
     static NOW_US: Cell<u64> = const { Cell::new(0) };
 }
 
-/// From now on this thread draws from `seed`, and its time stands at the start.
+/// Makes this thread draw its randomness from `seed`, and resets its time to the start of the simulation.
 ///
 /// # Errors
-/// Where the system's calls cannot be replaced, since no run could be repeated there.
+/// Returns an error if libc's functions cannot be intercepted on this platform, because runs would not be
+/// reproducible.
 pub(crate) fn begin(seed: u64) -> Result<(), String> {
     ACTIVE.set(true);
     GENERATOR.set(seed);
     NOW_US.set(0);
-    // Looks whether the replacement is really the one that libraries reach.
+    // Verify that the interception works: seeding a hash map must advance the generator.
     let first = (std::collections::hash_map::RandomState::new(), GENERATOR.get());
     if first.1 == seed {
         ACTIVE.set(false);
@@ -36,12 +37,12 @@ pub(crate) fn begin(seed: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// This thread's time, in microseconds since the start of the simulation.
+/// Sets this thread's time, in microseconds since the start of the simulation.
 pub(crate) fn set_now_us(now_us: u64) {
     NOW_US.set(now_us);
 }
 
-/// Runs something whose random numbers depend on `seed` alone and move nobody else's.
+/// Runs `work` with randomness that depends only on `seed`. The thread's own random sequence is not affected.
 pub(crate) fn with_seed<T>(seed: u64, work: impl FnOnce() -> T) -> T {
     let (active, generator) = (ACTIVE.replace(true), GENERATOR.replace(seed));
     let result = work();
@@ -60,7 +61,7 @@ fn now_us() -> u64 {
     EPOCH_MS * 1_000 + NOW_US.get()
 }
 
-/// SplitMix64: every state is a good one, and there is nothing to set up.
+/// Returns the next value of a SplitMix64 generator. That algorithm works with any seed and needs no setup.
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 fn next_u64() -> u64 {
     let state = GENERATOR.get().wrapping_add(0x9e37_79b9_7f4a_7c15);

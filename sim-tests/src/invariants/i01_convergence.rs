@@ -1,4 +1,4 @@
-//! I1: the same set of writes gives byte-equal state on every replica.
+//! I1: replicas that have the same writes are byte-for-byte identical.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,11 +7,13 @@ use crate::oracle::Oracle;
 use crate::plan::{Level, NodeId, SessionId};
 use crate::record::{Happening, LOST_RECORD, NodeState, Phase, Sample, Shown};
 
-/// In the end all holders of a partition have equal digests and equal states, and
-/// that is not because all of them are empty. A record that may be removed or lapse at
-/// any moment may be gone here and still there elsewhere.
+/// Checks that all replicas of a partition end with equal digests and session states, and that they are not
+/// all empty.
+///
+/// A record that may be deleted or lapse at any moment is allowed to exist on only some replicas.
 #[derive(Default)]
 pub(crate) struct Convergence {
+    /// The latest sample of each node in the comparison phase, with its time in microseconds.
     samples: BTreeMap<NodeId, (u64, Sample)>,
 }
 
@@ -38,6 +40,8 @@ impl Invariant for Convergence {
         if let Some(at_us) = self.samples.values().map(|(at_us, _)| *at_us).max() {
             let may_change =
                 |session| may_be_removed(oracle, session, at_us) || may_lapse(oracle, session, at_us);
+            // Nodes delete and lapse records independently, so digests are comparable only while no record
+            // may change.
             if !oracle.sessions().filter(|session| may_exist(oracle, *session)).any(may_change) {
                 self.same_digests()?;
             }
@@ -51,7 +55,7 @@ impl Convergence {
     fn same_states(&self, oracle: &Oracle) -> Result<(), String> {
         let mut states: BTreeMap<SessionId, (NodeId, u128)> = BTreeMap::new();
         let is_whole = |shown: &Shown, hash| hash != 0 && *shown != Shown::Partial;
-        // What nobody holds in full any more, nobody can complete.
+        // An incomplete record can be repaired only if some replica still has the complete record.
         let whole: BTreeSet<SessionId> = oracle
             .compared()
             .filter(|(_, _, _, shown, hash)| is_whole(shown, *hash))
@@ -59,7 +63,7 @@ impl Convergence {
             .collect();
         let mut dropped = BTreeMap::new();
         for (session, node, _, shown, hash) in oracle.compared() {
-            // Whether a record may be missing is for the digests, I3 and I6 to say.
+            // Missing records are checked by the digest comparison, I3 and I6.
             if hash == 0 {
                 let is_absent = *shown == Shown::Absent;
                 dropped.extend(is_absent.then_some((session, node)));
@@ -99,6 +103,8 @@ impl Convergence {
         Ok(())
     }
 
+    /// Fails if no node stores any record although some session must exist. Empty replicas would match
+    /// trivially.
     fn not_empty(&self, oracle: &Oracle, at_us: u64) -> Result<(), String> {
         if self.samples.values().any(|(_, sample)| sample.records > 0) {
             return Ok(());
@@ -118,21 +124,23 @@ fn creation_survives(oracle: &Oracle, session: SessionId) -> bool {
     oracle.creates(session).into_iter().any(|create| oracle.must_survive(create))
 }
 
-/// A session whose creation was always refused was never anywhere.
+/// Returns whether a session may ever have existed, which requires a create request that was not rejected.
 fn may_exist(oracle: &Oracle, session: SessionId) -> bool {
     !oracle.creates(session).is_empty()
 }
 
-/// True unless every sound clock says that its record is still to be kept.
+/// Returns whether a node with a healthy clock may have deleted the session's record by `at_us`.
 fn may_be_removed(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
     let shape = &oracle.plan().shape;
     let kept_us = 1_000 * shape.removal_margin_ms;
     oracle.absolute_deadline_us_min(session).is_none_or(|deadline_us| at_us >= deadline_us + kept_us)
 }
 
-/// True if its idle time-out may be over by some clock. At the core level no session lapses
-/// while replicas are compared; at the full level nodes are asked one after the other, and I17
-/// judges that at some moment all were equal.
+/// Returns whether the session may lapse while replicas are being compared, because its idle timeout may have
+/// expired.
+///
+/// This happens only at the full level, which samples nodes one at a time. There, I17 checks that all
+/// replicas were equal at some point.
 fn may_lapse(oracle: &Oracle, session: SessionId, at_us: u64) -> bool {
     oracle.plan().level == Level::Full
         && oracle.idle_deadline_us_min(session).is_none_or(|deadline_us| at_us >= deadline_us)

@@ -1,13 +1,14 @@
-//! I3: an acknowledged write survives what its durability promises.
+//! I3: an acknowledged write survives the failures that its durability and consistency level cover.
 
 use super::Invariant;
 use crate::oracle::{Call, CallId, Fate, Look, Oracle};
 use crate::plan::{Action, NodeId, Token};
 use crate::record::{Happening, IdName, Phase, Shown};
 
-/// What a node acknowledged is shown by that node as long as it has not lost it,
-/// and in the end by every replica, whatever happened to the node. What is shown
-/// was written by somebody. Revocations are judged by I5 and I6.
+/// Checks that a node returns the writes that it acknowledged, unless a fault may have destroyed them.
+///
+/// At the end of the run, every replica must have every durable write. Each returned value must have been
+/// written by some request. I5 and I6 check revocations.
 pub(crate) struct Durability;
 
 impl Invariant for Durability {
@@ -32,7 +33,7 @@ impl Invariant for Durability {
                 at_node(look, *node, call.invoked_us, oracle)
             }
             Happening::Probed { node, session, shown, state_hash } if oracle.phase() != Phase::Comparison => {
-                // A partition that has moved may be gone from where it was.
+                // After rebalancing, a node may have deleted the partitions that moved to other nodes.
                 if *state_hash == 0 && oracle.nodes().is_layout_changed() {
                     return Ok(());
                 }
@@ -54,6 +55,8 @@ impl Invariant for Durability {
     }
 }
 
+/// Checks that an observation reflects the writes, other than revocations, that the node itself applied
+/// before `from_us`.
 fn at_node(look: Look<'_>, node: NodeId, from_us: u64, oracle: &Oracle) -> Result<(), String> {
     if *look.shown == Shown::Partial {
         return Ok(());

@@ -1,14 +1,15 @@
-//! I4: an acknowledgement of a quorum meets every read of a quorum.
+//! I4: a quorum read sees every write that a quorum has acknowledged.
 
 use super::Invariant;
 use crate::oracle::{Fate, Look, Oracle};
 use crate::plan::Token;
 use crate::record::{Happening, Shown};
 
-/// A write acknowledged by a majority of a region is seen by every later read of a
-/// majority there, one acknowledged in each region by such reads in any region,
-/// also when the layout changes in between. Not judged once a replica of the
-/// region may have lost it with its power or its disk.
+/// Checks that a quorum read sees all earlier quorum writes, even if the layout changed in between.
+///
+/// A `LocalQuorum` write must be visible to quorum reads in its region, and an `EachQuorum` write to quorum
+/// reads in every region. A write is exempt once a replica in the region may have lost it to a power or disk
+/// failure.
 pub(crate) struct Quorum;
 
 impl Invariant for Quorum {

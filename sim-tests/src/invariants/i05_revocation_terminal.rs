@@ -7,20 +7,21 @@ use crate::oracle::{Custody, Oracle};
 use crate::plan::{Action, NodeId, SessionId};
 use crate::record::{Answer, Happening, Shown};
 
-/// From when a node acknowledged a revocation or showed it, it shows the session
-/// no more: not for a late write, not after a restart; and it makes no change of it. Only a node that lost
-/// power before the revocation was on its disk, or lost its disk, may have
-/// forgotten it; then I6 judges the end.
+/// Checks that a node neither serves nor modifies a session after it has acknowledged or reported the
+/// session's revocation. This also applies after a stale write or a restart.
+///
+/// A node may forget a revocation only if it lost its disk, or lost power before the revocation was on disk.
+/// I6 checks the final state in that case.
 #[derive(Default)]
 pub(crate) struct RevocationTerminal {
     known: BTreeMap<(NodeId, SessionId), Vec<Known>>,
 }
 
-/// One way in which a node came to know of a revocation.
+/// Evidence that a node has applied a revocation.
 #[derive(Clone, Copy)]
 struct Known {
     custody: Custody,
-    /// When it was sent and answered, in microseconds.
+    /// The start and end time of the request or probe that provided the evidence, in microseconds.
     span_us: (u64, u64),
 }
 
@@ -42,7 +43,7 @@ impl Invariant for RevocationTerminal {
                         self.revoked(*node, session, Known { custody: call.custody(), span_us }, oracle);
                         Ok(())
                     }
-                    // A second sending is told what the first one did.
+                    // Skip retries, because a node responds to a retry with the result of the first request.
                     Answer::Acknowledged { node } | Answer::Partly { node }
                         if call.planned.action.shows_id() && !again =>
                     {
@@ -72,17 +73,19 @@ impl Invariant for RevocationTerminal {
 impl RevocationTerminal {
     fn revoked(&mut self, node: NodeId, session: SessionId, known: Known, oracle: &Oracle) {
         let held = self.known.entry((node, session)).or_default();
-        // What the disk has lost is forgotten for good, until the node learns it again.
+        // Drop the evidence for revocations that the node may have lost since. It must learn of those again.
         let is_kept =
             |known: &Known, until_us| oracle.nodes().keeps(node, known.custody, known.span_us, until_us);
         held.retain(|earlier| is_kept(earlier, known.span_us.1));
-        // The first of each kind is the one that is on the disk first.
+        // Keep only the earliest evidence of each persistence kind, because it is the first to reach the
+        // disk.
         if held.iter().all(|earlier| earlier.custody != known.custody) {
             held.push(known);
         }
     }
 
-    /// Whether a node knew of a revocation before a span, and has not forgotten it until its end.
+    /// Returns whether a node applied the session's revocation before `from_us`, and must still have it at
+    /// `until_us`.
     fn knew(
         &self,
         node: NodeId,
@@ -104,10 +107,12 @@ impl RevocationTerminal {
         oracle: &Oracle,
     ) -> Result<(), String> {
         match shown {
-            // It may hold the revocation as a part of a record that it took over.
-            // Of a session that changes its principal a logout of one of them holds only as long.
+            // Do not treat this as a revocation. A global logout may have caused it, and such a logout
+            // applies only as long as the session keeps the same principal.
             Shown::Revoked if oracle.may_be_logged_out(session) => {}
             Shown::Revoked => {
+                // The node may have received the revocation in a transferred record, so assume the weakest
+                // persistence.
                 let known = Known { custody: Custody::Taken, span_us: (from_us, at_us) };
                 self.revoked(node, session, known, oracle);
             }

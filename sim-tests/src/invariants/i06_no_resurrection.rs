@@ -1,13 +1,14 @@
-//! I6: a revocation that was acknowledged holds on every node in the end.
+//! I6: an acknowledged revocation eventually takes effect on every node.
 
 use super::Invariant;
 use crate::oracle::{Call, Oracle};
 use crate::plan::{Action, SessionId};
 use crate::record::{Happening, Shown};
 
-/// After the heal no replica shows a session live whose revocation was
-/// acknowledged and must have survived, also not one that was away for long.
-/// The revocation is kept until the session's absolute deadline.
+/// Checks that no replica ends the run with a live session whose revocation was acknowledged and durable.
+/// This includes replicas that had a long outage.
+///
+/// Each replica must also keep the tombstone until the session's absolute deadline.
 pub(crate) struct NoResurrection;
 
 impl Invariant for NoResurrection {

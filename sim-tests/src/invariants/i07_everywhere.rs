@@ -1,15 +1,16 @@
-//! I7: log out everywhere ends every session whose login did not know of it, and the end of a namespace every session
-//! that was there.
+//! I7: a global logout ends every session of the principal whose login had not seen the logout. A namespace
+//! logout ends every existing session.
 
 use super::Invariant;
 use crate::oracle::{Call, Oracle};
 use crate::plan::{NodeId, SessionId};
 use crate::record::{Answer, Happening, Shown};
 
-/// A node that acknowledged the logout of a principal shows no session of this
-/// principal any more that was logged in to before, unless it has lost the logout.
-/// After the heal no replica shows one, if the logout must have survived. This
-/// includes sessions that the node which took the logout had never heard of.
+/// Checks that global and namespace logouts end all sessions that preceded them.
+///
+/// The node that acknowledged a logout must not report such a session as live, unless it may have lost the
+/// logout. If the logout is durable, no replica may do so at the end of the run. This includes sessions that
+/// the acknowledging node had never seen.
 pub(crate) struct Everywhere;
 
 impl Invariant for Everywhere {
@@ -47,6 +48,8 @@ impl Invariant for Everywhere {
     }
 }
 
+/// Fails if a node reports a session as live although a logout ended it. `must_apply` selects the logouts
+/// that the node must have.
 fn judge(
     session: SessionId,
     node: NodeId,

@@ -1,22 +1,23 @@
-//! I8: no node serves a session after its deadline, and none serves by a clock that is off.
+//! I8: no node serves a session after its deadline, or while its own clock is wrong.
 
 use super::Invariant;
 use crate::oracle::{Call, Oracle};
 use crate::plan::{Action, NodeId};
 use crate::record::{Answer, EPOCH_MS, Happening, Shown};
 
-/// How long a node may take to notice that its clock is off, with all links well:
-/// a few heartbeats, and the same again after a start.
+/// How long a node on a healthy network may take to detect that its clock is wrong. It allows for a few
+/// heartbeats, and applies again after each start.
 const NOTICE_US: u64 = 5_000_000;
 
-/// A node whose clock is off by less than so many times the permitted offset may
-/// not notice: the middle of all clocks is off itself, and round trips hide some.
+/// A node must detect a clock error that exceeds this multiple of the permitted offset. Smaller errors can go
+/// unnoticed, because the median of all clocks is itself inexact and round trips add uncertainty.
 const NOTICED_OFFSETS: u64 = 3;
 
-/// A clock that no fault has touched is off by half of the permitted offset (`σ`)
-/// at most, so a node that shows a session live `ε = σ` after its deadline has
-/// not looked at its clock. A node whose clock was stepped far must refuse calls
-/// once it had time to notice.
+/// Checks that nodes enforce session deadlines, and stop serving when their clock is wrong.
+///
+/// A healthy clock is off by at most half of the permitted offset. A node that reports a session as live a
+/// full offset after its deadline has therefore ignored its clock. A node whose clock jumped far must reject
+/// requests once it has had time to detect the jump.
 pub(crate) struct Expiry;
 
 impl Invariant for Expiry {
@@ -51,6 +52,8 @@ impl Invariant for Expiry {
     }
 }
 
+/// Fails if a node with a healthy clock reports a session as live after the deadline that the node itself
+/// reports.
 fn in_time(node: NodeId, shown: &Shown, from_us: u64, until_us: u64, oracle: &Oracle) -> Result<(), String> {
     let Shown::Live(content) = shown else { return Ok(()) };
     if oracle.nodes().has_clock_trouble(node, from_us, until_us) {
@@ -65,10 +68,11 @@ fn in_time(node: NodeId, shown: &Shown, from_us: u64, until_us: u64, oracle: &Or
     Ok(())
 }
 
-/// A call on a session that was live for its node.
+/// Checks that a node was allowed to serve a request: its clock was not clearly wrong, and the session may
+/// still have been live.
 fn serves(node: NodeId, call: &Call, at_us: u64, oracle: &Oracle) -> Result<(), String> {
     by_a_sound_clock(node, call, at_us, oracle)?;
-    // A revocation may be repeated at any time, and a logout everywhere is of no session.
+    // Creates and revocations do not need a live session, and global and namespace logouts target no session.
     if matches!(call.planned.action, Action::Create | Action::Revoke)
         || !call.planned.action.is_of_session()
         || oracle.nodes().has_clock_trouble(node, call.invoked_us, at_us)
@@ -76,7 +80,7 @@ fn serves(node: NodeId, call: &Call, at_us: u64, oracle: &Oracle) -> Result<(), 
         return Ok(());
     }
     let session = call.planned.session;
-    // A second sending is told what the first one did.
+    // Use the time of the first request, because a node responds to a retry with that request's result.
     let sent_us = oracle.first_sent_us(call);
     match oracle.over_us(session, sent_us) {
         Some(over_us) if sent_us > over_us => {
@@ -87,14 +91,18 @@ fn serves(node: NodeId, call: &Call, at_us: u64, oracle: &Oracle) -> Result<(), 
     }
 }
 
+/// Fails if a node served a request although it must have detected that its clock had jumped.
 fn by_a_sound_clock(node: NodeId, call: &Call, at_us: u64, oracle: &Oracle) -> Result<(), String> {
     let nodes = oracle.nodes();
     let Some((by_ms, since_us)) = nodes.clock_step(node, call.invoked_us) else { return Ok(()) };
     let (sound, all) = nodes.sound_clocks(at_us);
+    // The detection period starts over when the clock jumps, the node starts or the network heals.
     let had_time = [since_us, nodes.up_since_us(node), at_us - nodes.calm_us(at_us)]
         .iter()
         .all(|from_us| call.invoked_us >= from_us + NOTICE_US);
     let far_ms = NOTICED_OFFSETS * oracle.plan().shape.clock_offset_ms_max;
+    // A node detects its error by comparing clocks with its peers, so require that three quarters of all
+    // clocks are healthy.
     if had_time && by_ms.unsigned_abs() > far_ms && 4 * sound >= 3 * all {
         return Err(format!("{node} served a request while its clock was off by {by_ms} ms"));
     }

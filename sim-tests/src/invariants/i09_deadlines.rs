@@ -1,4 +1,4 @@
-//! I9: the absolute deadline never grows, and the idle one never passes it.
+//! I9: the absolute deadline never moves later, and the idle deadline never passes it.
 
 use std::collections::BTreeMap;
 
@@ -7,18 +7,20 @@ use crate::oracle::Oracle;
 use crate::plan::{NodeId, SessionId};
 use crate::record::{Answer, Content, EPOCH_MS, Happening, LostDisk, Shown};
 
-/// On one node the absolute deadline of a session stays or shrinks (two creations
-/// of one id merge into the earlier one), on all nodes it is within the time-out
-/// of the creation, and no session lasts longer than it.
+/// Checks that a session's absolute deadline never increases on any one node, and that the session never
+/// outlives it.
+///
+/// The deadline may decrease, because two creates of the same ID merge to the earlier deadline. It must also
+/// be within the absolute timeout of a create request.
 #[derive(Default)]
 pub(crate) struct Deadlines {
     least: BTreeMap<(NodeId, SessionId), Least>,
 }
 
-/// The earliest deadline that a node has shown.
+/// The absolute deadline that a node last reported for a session.
 struct Least {
     deadline_ms: u64,
-    /// The node has lost unsynced writes since, and with them perhaps what it showed.
+    /// Whether the node has since lost unsynced writes, which may include the create that set this deadline.
     may_be_lost: bool,
 }
 
@@ -69,8 +71,8 @@ impl Deadlines {
         }
         let shown = Least { deadline_ms: absolute_deadline_ms, may_be_lost: false };
         if let Some(least) = self.least.insert((node, session), shown) {
-            // A creation may be lost in a crash, and one that a clock far behind has made
-            // is over at once: then the id is free for another one.
+            // A second create may reuse the ID and set a later deadline. That is allowed if the first create
+            // was lost in a crash or has expired, which is immediate if its node's clock was far behind.
             let is_over = least.deadline_ms < EPOCH_MS + at_us / 1_000;
             let is_another = oracle.creates(session).len() > 1 && (least.may_be_lost || is_over);
             if absolute_deadline_ms > least.deadline_ms && !is_another {

@@ -1,13 +1,15 @@
-//! I10: a call with a causal token sees what the token names, or says "not yet".
+//! I10: a request with a causal token sees the token's writes, or fails with `NOT_YET`.
 
 use super::Invariant;
 use crate::oracle::{Look, Oracle};
 use crate::plan::Token;
 use crate::record::{Happening, Shown};
 
-/// A client that shows its token to any node of any region sees its own
-/// acknowledged writes and the values that it has read, whatever crashed
-/// meanwhile, and all that the node which gave the token had made before.
+/// Checks that a request with a causal token sees the token's writes on any node in any region, even after
+/// crashes.
+///
+/// A token covers the client's acknowledged writes, the values that it has read, and all earlier writes of
+/// the node that issued the token.
 pub(crate) struct CausalTokens;
 
 impl Invariant for CausalTokens {

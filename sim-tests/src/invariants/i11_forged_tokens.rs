@@ -1,11 +1,12 @@
-//! I11: a token that names writes which no node has made gets no answer but "not yet".
+//! I11: a forged causal token only makes its request fail with `NOT_YET`.
 
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::Token;
 use crate::record::{Answer, Happening, Refusal};
 
-/// What a forged token must not do to others is judged by all other invariants.
+/// Checks that no request with a forged token is served. The other invariants check that such a token does
+/// not affect other requests.
 pub(crate) struct ForgedTokens;
 
 impl Invariant for ForgedTokens {

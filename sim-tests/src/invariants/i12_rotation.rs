@@ -1,4 +1,4 @@
-//! I12: an id that a rotation replaced is accepted no more, and its successor is.
+//! I12: after a rotation, the new session ID is accepted and the replaced one is rejected.
 
 use std::collections::BTreeSet;
 
@@ -7,11 +7,14 @@ use crate::oracle::{Call, CallId, Fate, IdLook, Oracle};
 use crate::plan::{Action, NodeId, SessionId};
 use crate::record::{Content, Happening, IdName, Refusal, Shown};
 
-/// A node that made a rotation without grace, or was shown a token that names it, takes
-/// no call by an id from before it; after one with a grace, none once that is over. Of
-/// rotations made at the same time one without grace beats one with. An id that nothing
-/// can have replaced is not refused as replaced. In the end every replica has an id that
-/// no rotation which must have survived has replaced; that it is the same one is I1.
+/// Checks which session IDs nodes accept after rotations.
+///
+/// - A node that applied a rotation, or received a causal token that covers it, rejects the earlier IDs once
+///   their grace period has ended.
+/// - Among concurrent rotations, one without a grace period wins over one with a grace period.
+/// - An ID is never rejected as rotated unless a rotation may have replaced it.
+/// - At the end of the run, no replica's current ID is one that a durable rotation replaced. I1 checks that
+///   all replicas have the same ID.
 pub(crate) struct Rotation;
 
 impl Invariant for Rotation {
@@ -44,6 +47,7 @@ impl Invariant for Rotation {
     }
 }
 
+/// Checks that a node was allowed to accept or reject the session ID that a request presented.
 fn answered(call: &Call, at_us: u64, oracle: &Oracle) -> Result<(), String> {
     let session = call.planned.session;
     let look = IdLook { session, id: call.shows, span_us: (call.invoked_us, at_us) };
@@ -55,7 +59,7 @@ fn answered(call: &Call, at_us: u64, oracle: &Oracle) -> Result<(), String> {
             accepted.map_err(|what| format!("{node}: {what}"))?;
             shows(*node, session, content, &held, oracle)
         }
-        // A second sending is told what the first one did.
+        // Skip retries, because a node responds to a retry with the result of the first request.
         Fate::Acknowledged(node) | Fate::Partly(node) if !call.id.1 && !may_find_done(call, oracle) => {
             let accepted = oracle.check_accepted(look, &held(call, *node, at_us, oracle));
             accepted.map_err(|what| format!("{node} applied request {}: {what}", call.id.0))
@@ -66,20 +70,23 @@ fn answered(call: &Call, at_us: u64, oracle: &Oracle) -> Result<(), String> {
     }
 }
 
-/// What the node that answered holds for certain.
+/// Returns the writes that the responding node must have: its own earlier writes, and those that the
+/// request's token covers.
 fn held(call: &Call, node: NodeId, at_us: u64, oracle: &Oracle) -> BTreeSet<CallId> {
     let mut held = oracle.made_at(call.planned.session, node, call.invoked_us, at_us);
     held.extend(&call.covered);
     held
 }
 
-/// Of a session that has been ended nothing is known of its ids.
+/// Returns whether a revocation may have found the session already revoked. A revoked session keeps no IDs,
+/// so the presented ID cannot be checked.
 fn may_find_done(call: &Call, oracle: &Oracle) -> bool {
     let is_revoke = |call: &Call| call.planned.action == Action::Revoke;
     is_revoke(call)
         && oracle.effects(call.planned.session).any(|other| is_revoke(other) && other.id.0 != call.id.0)
 }
 
+/// Checks the current ID that a node reports for a session, if the content includes one.
 fn shows(
     node: NodeId,
     session: SessionId,
@@ -103,7 +110,8 @@ mod tests {
     const AT_ONCE: Action = Action::Rotate { grace_ms: 0 };
     const ROUTINE: Action = Action::Rotate { grace_ms: 1_000 };
 
-    /// Created at node 0; operations 1 and 2 are rotations, 3 a read, 4 a touch, 5 a read by token.
+    /// Returns a run whose session was created on node 0. Operations 1 and 2 are rotations, 3 is a read, 4 is
+    /// a touch, and 5 is a read with a causal token.
     fn run(first: Action, second: Action) -> Run<Rotation> {
         let read = call(Action::Read);
         let by_token = PlannedOperation { token: Token::Newest, ..read };

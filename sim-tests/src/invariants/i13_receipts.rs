@@ -1,4 +1,4 @@
-//! I13: what a receipt says of a logout elsewhere is true there.
+//! I13: a receipt never reports a revocation as applied before it has been.
 
 use std::collections::BTreeMap;
 
@@ -7,16 +7,20 @@ use crate::oracle::{Custody, Oracle};
 use crate::plan::{NodeId, SessionId};
 use crate::record::{Answer, Happening, Shown};
 
-/// A node that is gone is noticed by its silence: three seconds, and a slow link.
+/// The maximum time to detect that a peer has failed: three seconds of silence, plus a margin for a slow
+/// link.
 const NOTICED_US_MAX: u64 = 5_000_000;
 
-/// Once a receipt says that a region has applied a revocation, no replica that it
-/// counted there shows the session, unless it has lost its power or its disk since it
-/// said that it holds it, which was a little before the receipt.
+/// Checks that a replica never reports a session as live after a receipt has counted it as having applied the
+/// revocation.
+///
+/// A replica is exempt if it may have lost the revocation to a power or disk failure since it confirmed it.
+/// That confirmation may be slightly older than the receipt.
 #[derive(Default)]
 pub(crate) struct Receipts {
-    /// When a receipt counted a replica first, in microseconds, and who gave it: first since
-    /// the replica may have lost what it had.
+    /// For each replica and session: the time in microseconds of the first receipt that counted the replica,
+    /// and the node that issued it. A later receipt replaces the entry if the replica may have lost the
+    /// revocation.
     counted: BTreeMap<(NodeId, SessionId), (u64, NodeId)>,
 }
 
@@ -69,8 +73,11 @@ impl Receipts {
     }
 }
 
-/// Whether a replica that was counted still has what it said that it holds.
+/// Returns whether a replica that a receipt counted at `counted_us` must still have the revocation at
+/// `until_us`.
 fn holds(node: NodeId, counted_us: u64, until_us: u64, oracle: &Oracle) -> bool {
+    // The replica may have failed shortly before the receipt, without the issuing node having detected it
+    // yet.
     let said_us = counted_us.saturating_sub(NOTICED_US_MAX);
     oracle.nodes().keeps(node, Custody::Taken, (said_us, counted_us), until_us)
 }

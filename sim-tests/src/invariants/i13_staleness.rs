@@ -1,4 +1,4 @@
-//! I13: what a node says of how old the revocations are that it goes by is never too young.
+//! I13: a node never underestimates its revocation lag.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +7,14 @@ use crate::oracle::{Call, Custody, Oracle};
 use crate::plan::{Action, NodeId, SessionId};
 use crate::record::{Happening, RegionFreshness};
 
-/// A node that says that it knows all that a region's replicas held at a moment shows no
-/// session live that one of them had ended by then, unless that one has lost its power or its
-/// disk since. Only the first revocation of a session is judged: a later one may find its
-/// work done, and then is no write of the node that answers.
+/// Checks a node's claim to have all writes that a region's replicas had at some time.
+///
+/// The node must not report a session as live if one of those replicas had revoked it by then, unless that
+/// replica may have lost the revocation since. Only a session's first revocation is checked, because a later
+/// one may be a no-op that writes nothing.
 #[derive(Default)]
 pub(crate) struct Staleness {
-    /// Who ended a session first, and when that was over, in microseconds.
+    /// For each session: the node that revoked it first, and the time of the response in microseconds.
     ended: BTreeMap<SessionId, (NodeId, u64)>,
 }
 
@@ -51,7 +52,8 @@ impl Invariant for Staleness {
     }
 }
 
-/// A revocation before which no other was sent.
+/// Returns whether a request is a revocation, and no other revocation of its session may have taken effect so
+/// far.
 fn is_first(call: &Call, oracle: &Oracle) -> bool {
     let is_revoke = |call: &Call| call.planned.action == Action::Revoke;
     let mut others =
@@ -65,7 +67,7 @@ mod tests {
     use super::*;
     use crate::record::LostDisk;
 
-    /// Node 1 has ended the session at 102 ms.
+    /// Returns a run in which node 1 revoked the session at 102 ms.
     fn run() -> Run<Staleness> {
         let plan = [call(Action::Create), call(Action::Revoke), call(Action::Revoke)];
         let mut run = Run::new(Staleness::default()).plans(&plan);

@@ -1,4 +1,4 @@
-//! I14: one epoch, one membership.
+//! I14: all nodes agree on the membership of each epoch.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,11 @@ use crate::oracle::Oracle;
 use crate::plan::NodeId;
 use crate::record::{Happening, NodeState};
 
-/// All nodes that know an epoch take the membership to be the same, and a node
-/// that runs never goes back to an earlier one.
+/// Checks that all nodes have the same membership for a given epoch, and that a running node's epoch never
+/// decreases.
 #[derive(Default)]
 pub(crate) struct Membership {
+    /// For each epoch: the first node that reported it, and that node's membership hash.
     of_epoch: BTreeMap<u64, (NodeId, u64)>,
     epochs: BTreeMap<NodeId, u64>,
 }

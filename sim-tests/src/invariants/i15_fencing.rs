@@ -1,14 +1,15 @@
-//! I15: a removed node accepts and serves nothing, and a cloned or wiped one is not let in.
+//! I15: a removed node serves nothing, and the cluster rejects a cloned or wiped node.
 
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::NodeId;
 use crate::record::{Answer, Happening};
 
-/// How long a removed node may take to hear of it, with all links well.
+/// How long a node on a healthy network may take to learn that it was removed.
 const GRACE_US: u64 = 5_000_000;
 
-/// Clones and wiped nodes are watched by the simulation itself, which says so.
+/// Checks that a removed node stops serving requests. The simulation monitors cloned and wiped nodes itself,
+/// and reports a failure as a `FencingFailed` event.
 pub(crate) struct Fencing;
 
 impl Invariant for Fencing {
@@ -38,6 +39,8 @@ impl Invariant for Fencing {
 fn not_removed(node: NodeId, invoked_us: u64, at_us: u64, oracle: &Oracle) -> Result<(), String> {
     let nodes = oracle.nodes();
     let Some(removed_us) = nodes.removed_us(node) else { return Ok(()) };
+    // A node may not learn of its removal during a network fault, so the allowance starts once the network
+    // has healed.
     let told_us = removed_us.max(at_us - nodes.calm_us(at_us)) + GRACE_US;
     if invoked_us > told_us {
         return Err(format!("{node} served a request after it was removed"));

@@ -1,4 +1,4 @@
-//! I16: a record goes only when no copy that it guards against can still be live.
+//! I16: a node deletes a record only when the session cannot be live on any replica.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,11 @@ use crate::oracle::Oracle;
 use crate::plan::{Level, NodeId, SessionId};
 use crate::record::{Happening, NodeState, Shown};
 
-/// A node that held a record holds it until the session's absolute deadline is
-/// over by the removal margin and the permitted clock offset. A node that lost a
-/// part of its disk, or whose clock was moved, may hold it no more, and so may
-/// one whose partitions have moved to other nodes.
+/// Checks that a node keeps each record until the removal margin has passed after the session's absolute
+/// deadline.
+///
+/// A node is exempt if it lost disk contents or had a clock fault, or if partitions may have moved to other
+/// nodes.
 #[derive(Default)]
 pub(crate) struct Removal {
     holds: BTreeMap<(NodeId, SessionId), u64>,
@@ -32,10 +33,11 @@ impl Invariant for Removal {
                     may_go(*node, *session, since_us, at_us, oracle)?;
                 }
             }
-            // A look from outside cannot tell a record that has run out from one that is gone.
+            // A full-level probe cannot distinguish an expired record from a deleted one, so track only
+            // revoked sessions.
             Happening::Probed { shown, .. }
                 if oracle.plan().level == Level::Full && *shown != Shown::Revoked => {}
-            // What a logout everywhere has ended may run out like any other.
+            // A session that a global logout ended may expire like a live one, so do not track it either.
             Happening::Probed { session, .. }
                 if oracle.plan().level == Level::Full && oracle.may_be_logged_out(*session) => {}
             Happening::Probed { node, session, .. } => {
@@ -60,7 +62,8 @@ fn may_go(
         return Ok(());
     }
     let Some(deadline_us) = oracle.absolute_deadline_us_min(session) else { return Ok(()) };
-    // Two clocks are within the permitted offset of each other, which the product adds.
+    // The node also waits for the permitted clock offset, which covers the difference between its clock and
+    // the one that set the deadline.
     let until_us = deadline_us + 1_000 * shape.removal_margin_ms;
     if at_us + 1_000 < until_us {
         let early_ms = (until_us - at_us) / 1_000;

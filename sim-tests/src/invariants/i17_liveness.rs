@@ -1,4 +1,4 @@
-//! I17: once all is healed, fresh calls succeed everywhere, and calls that wait are answered.
+//! I17: after all faults end, pending requests get responses and new requests succeed in every region.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,13 +6,15 @@ use super::Invariant;
 use crate::oracle::{CallId, Oracle};
 use crate::record::{Answer, Happening, Phase, Shown};
 
-/// Every call of the liveness phase is answered, and well; those of users are answered before
-/// it. A write that waits for other replicas is confirmed in the time that they may take to be
-/// equal. That they are is judged by I1.
+/// Checks that all planned requests complete before the liveness phase, and that every request in that phase
+/// succeeds.
+///
+/// A write that waits for other replicas must be confirmed within the time limit for convergence. I1 checks
+/// that the replicas converge.
 #[derive(Default)]
 pub(crate) struct Liveness {
     waiting: BTreeSet<usize>,
-    /// Calls of users that are under way, and since when.
+    /// The planned requests that are in flight, each with its send time in microseconds.
     invoked: BTreeMap<CallId, u64>,
     healed_us: Option<u64>,
 }
@@ -64,6 +66,8 @@ impl Invariant for Liveness {
 }
 
 impl Liveness {
+    /// Fails if a partially successful write waited for the whole convergence time limit after all faults had
+    /// ended.
     fn waited_for_nothing(
         &self,
         operation: usize,

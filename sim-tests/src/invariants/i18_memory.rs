@@ -1,16 +1,17 @@
-//! I18: what a node keeps for others stays within its bounds.
+//! I18: the data that a node buffers for its peers stays within its limits.
 
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::record::Happening;
 
-/// One entry may be under way whatever the cap is; no write here is larger.
+/// The size of the largest log entry in a simulation. A buffer may exceed its limit by one in-flight entry.
 const ENTRY_BYTES_MAX: u64 = 512;
 
-/// The product's default of `engine.held_bytes_max`.
+/// The default value of `engine.held_bytes_max`, which limits deferred writes.
 const HELD_BYTES_MAX: u64 = 4 << 20;
 
-/// Per peer under `replication.buffer_bytes_max`, and entries from the future under `engine.held_bytes_max`.
+/// Checks that each peer's buffer stays within `replication.buffer_bytes_max`, and that deferred writes stay
+/// within `engine.held_bytes_max`.
 pub(crate) struct Memory;
 
 impl Invariant for Memory {

@@ -1,10 +1,11 @@
-//! I20: what is malformed or lies is refused, and never passed on.
+//! I20: a malformed or forged log entry is rejected and never forwarded.
 
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::record::Happening;
 
-/// The simulation marks its poison and says where it turns up again.
+/// Checks that no node accepts or forwards an invalid log entry. The simulation marks the entries that it
+/// injects, and reports where they reappear.
 pub(crate) struct Poison;
 
 impl Invariant for Poison {

@@ -1,4 +1,4 @@
-//! I21: stamps rise, also over a restart, never run away, and no dot is used twice.
+//! I21: timestamps increase, also across restarts, and never run far ahead. No dot is reused.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,29 +7,34 @@ use crate::oracle::{Custody, Oracle};
 use crate::plan::NodeId;
 use crate::record::{EPOCH_MS, Happening, LostDisk};
 
-/// What rounding and a round trip inside of a node may add, in milliseconds.
+/// The margin for rounding and for delays within a node, in milliseconds.
 const ROUNDING_MS: u64 = 50;
 
-/// A stamp still unsynced after this long is not lost with a node's power, in
-/// microseconds: several times the longest sync interval of a plan and its slack.
+/// The age at which a timestamp must survive a power loss, in microseconds. It is several times the longest
+/// sync interval of any plan, including slack.
 const SURELY_SYNCED_US: u64 = 5_000_000;
 
-/// When nothing has gone wrong for so long, in microseconds, clocks are trusted and right.
+/// The fault-free time after which all clocks must be correct and trusted, in microseconds.
 const QUIET_US: u64 = 15_000_000;
 
+/// The replica ID, incarnation and partition that share one series of sequence numbers.
 type Line = (u16, u32, u16);
 
-/// The stamps of a node rise strictly, except that what it had not synced when it
-/// lost power is forgotten, and that it leaves stamps behind that only a wrong clock can have given. A node whose clock no fault has touched stamps at
-/// most the permitted offset ahead of it, however far ahead a peer is; any other stamps by its right
-/// clock again once nothing has gone wrong for a while. The dots
-/// of one start of a replica are numbered without a gap or a repetition.
+/// Checks the timestamps and dots that nodes assign to writes.
+///
+/// - A node's timestamps strictly increase. It may forget unsynced timestamps in a power loss, and may
+///   abandon those that only a wrong clock can have issued.
+/// - A node with a healthy clock stays within the permitted offset of that clock, however far ahead a peer
+///   is. After a clock fault, a node must issue correct timestamps again once the run has been free of faults
+///   for a while.
+/// - Each incarnation of a replica numbers its dots without gaps or repeats.
 #[derive(Default)]
 pub(crate) struct Clocks {
+    /// The timestamps that each node must still remember, as `(at_us, hlc)` pairs in increasing order.
     stamps: BTreeMap<NodeId, Vec<(u64, u64)>>,
     numbers: BTreeMap<Line, u64>,
     acting: BTreeSet<usize>,
-    /// When the last fault ended.
+    /// The time at which a fault last ended, in microseconds.
     quiet_from_us: u64,
 }
 
@@ -78,6 +83,8 @@ impl Clocks {
     fn stamped(&mut self, node: NodeId, hlc: u64, at_us: u64, oracle: &Oracle) -> Result<(), String> {
         let stamps = self.stamps.entry(node).or_default();
         let right_ms_max = EPOCH_MS + at_us / 1_000 + oracle.plan().shape.clock_offset_ms_max;
+        // The bits above the 16-bit logical counter are the wall time in milliseconds. A node that issues a
+        // plausible timestamp again may abandon those from its wrong clock.
         if hlc >> 16 <= right_ms_max {
             stamps.retain(|(_, hlc)| hlc >> 16 <= right_ms_max);
         }
@@ -103,9 +110,11 @@ impl Clocks {
     }
 }
 
+/// Fails if a timestamp is too far ahead of the node's correct wall clock. `is_quiet` means that no fault has
+/// been active recently.
 fn within_reach(node: NodeId, hlc: u64, at_us: u64, is_quiet: bool, oracle: &Oracle) -> Result<(), String> {
     let shape = &oracle.plan().shape;
-    // What was stamped while clocks differed may have been up to twice as far ahead.
+    // A timestamp that was issued while clocks disagreed may be up to twice the permitted offset ahead.
     let reach_ms = match oracle.nodes().has_clock_trouble(node, 0, at_us) {
         false => shape.clock_offset_ms_max,
         true if is_quiet => 2 * shape.clock_offset_ms_max,

@@ -1,4 +1,4 @@
-//! I22: a node whose disk has failed acknowledges nothing.
+//! I22: a node whose disk has failed acknowledges no writes.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use crate::oracle::{Call, Custody, Oracle};
 use crate::plan::{Action, Fault, NodeId};
 use crate::record::{Answer, Happening, NodeState};
 
-/// From the first failed call of the disk on, once the longest sync interval is
-/// over, no write is acknowledged before the node has started again; and no
-/// synced one from the moment on that the disk takes nothing. A repeated call
-/// and one that changes nothing need no disk.
+/// Checks that a node stops acknowledging writes from its first failed disk operation until it restarts.
+///
+/// This applies to synced writes immediately, and to buffered writes after the maximum sync delay. Retries
+/// and writes that may be no-ops are exempt, because they need no disk access.
 #[derive(Default)]
 pub(crate) struct Disk {
     failed_us: BTreeMap<NodeId, u64>,
@@ -35,7 +35,8 @@ impl Invariant for Disk {
                 if let Some(
                     Fault::FailedSync { node } | Fault::DiskFull { node } | Fault::DiskError { node },
                 ) = fault
-                    // What it had done before the node went down was found out at its start.
+                    // Ignore a fault that started before the node last went down. The node has checked its
+                    // disk at startup since then.
                     && self.down_us.get(node) < began_us
                 {
                     self.failed_us.entry(*node).or_insert(at_us);
@@ -68,7 +69,7 @@ impl Disk {
     }
 }
 
-/// It needs the disk, whatever the session holds.
+/// Returns whether a request needs a disk write regardless of the session's current content.
 fn changes_surely(call: &Call) -> bool {
     use Action::{Add, AddMember, Create, Login, Set};
     matches!(call.planned.action, Create | Set { .. } | Add { .. } | AddMember { .. } | Login { .. })

@@ -1,4 +1,4 @@
-//! I23: a call that is repeated under its idempotency key has one effect.
+//! I23: a request that is retried with the same idempotency key takes effect once.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +7,10 @@ use crate::oracle::Oracle;
 use crate::plan::SessionId;
 use crate::record::{Answer, Content, Happening, Shown};
 
-/// No replica ever counts more than all calls on the session can have added.
-/// A key is known to one start of one node: at another node, or after a
-/// restart, a repeated call may count again.
+/// Checks that a session's counter stays within the range that its requests can add up to.
+///
+/// Only one incarnation of one node knows an idempotency key, so a retry on another node or after a restart
+/// may be counted again.
 pub(crate) struct Retries;
 
 impl Invariant for Retries {

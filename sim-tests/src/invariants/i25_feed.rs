@@ -1,4 +1,4 @@
-//! I25: the change feed loses nothing and repeats nothing, or says so.
+//! I25: the change feed reports every write exactly once, or reports a gap.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,30 +7,32 @@ use crate::oracle::{Call, Oracle};
 use crate::plan::{Action, Level, SessionId};
 use crate::record::{FeedEvent, Happening, Phase};
 
-/// A feed that is taken up from its cursor after every break tells no write twice, and
-/// in the end it has told every acknowledged write of an attribute that must be there,
-/// and the end of every session whose revocation must, unless it said later that writes of
-/// that partition are missing. A region whose feed tells nothing at all is judged like the others.
+/// Checks each region's change feed, which a client resumes from its cursor after every disconnect.
+///
+/// The feed must never report an attribute write twice. By the end of the run, it must have reported every
+/// durable attribute write and revocation, unless it later reported a gap in that partition. A feed that
+/// reports nothing at all is checked in the same way.
 #[derive(Default)]
 pub(crate) struct Feed {
-    /// By region.
+    /// The events that each region's feed has reported, by region index.
     feeds: BTreeMap<usize, Fed>,
-    /// Learnt from any feed.
+    /// The partition of each session, as learned from any region's feed.
     partitions: BTreeMap<SessionId, u32>,
     is_compared: bool,
 }
 
+/// The events that one region's change feed has reported so far.
 #[derive(Default)]
 struct Fed {
     told: BTreeSet<FeedWrite>,
     operations: BTreeSet<usize>,
     revoked: BTreeSet<SessionId>,
-    /// Partitions of which something is missing, and when that was told last, in microseconds.
+    /// The time of the latest gap that the feed reported for each partition, in microseconds.
     missed_us: BTreeMap<u32, u64>,
 }
 
-/// One write of an operation that a client may have sent to several nodes: the operation,
-/// the replica, and when.
+/// Identifies a write by its operation index, replica ID and time in milliseconds. One operation can cause
+/// several writes if the client sent it to several nodes.
 type FeedWrite = (usize, u32, u64);
 
 impl Invariant for Feed {
@@ -105,7 +107,8 @@ impl Feed {
 }
 
 impl Fed {
-    /// When something of a partition was told last to be missing; of any, if nobody has learnt which it is.
+    /// Returns the time of the latest gap reported for a partition, or for any partition if `partition` is
+    /// `None`.
     fn missed_us(&self, partition: Option<&u32>) -> Option<u64> {
         match partition {
             Some(partition) => self.missed_us.get(partition).copied(),
@@ -113,13 +116,14 @@ impl Fed {
         }
     }
 
-    /// What tells neither a value nor an end is not judged.
+    /// Returns whether the feed has reported a request, or is not required to. Only creates, attribute writes
+    /// and revocations are required.
     fn has_told(&self, call: &Call, oracle: &Oracle) -> bool {
         let session = call.planned.session;
         match call.planned.action {
             Action::Create | Action::Set { .. } => self.operations.contains(&call.id.0),
-            // An event names the session by a key, which its creation tells. One that a
-            // logout everywhere has ended already is not ended again.
+            // Events identify a session by its key, which the watcher learns only from the create event.
+            // Also, revoking a session that a global logout has already ended produces no event.
             Action::Revoke => {
                 let mut creates = oracle.creates(session).into_iter();
                 self.revoked.contains(&session)
@@ -131,8 +135,9 @@ impl Fed {
     }
 }
 
-/// Whether a call was made before it was told last that something is missing. A session ends once: a
-/// revocation that finds it ended is not told, though the one before may be missing.
+/// Returns whether a request was sent before the latest reported gap, so that the feed may omit it.
+///
+/// A repeated revocation produces no event, so it is also excused if an earlier revocation may be in the gap.
 fn may_be_missing(call: &Call, missed_us: Option<u64>, oracle: &Oracle) -> bool {
     let Some(missed_us) = missed_us else { return false };
     let is_before = |call: &Call| call.invoked_us <= missed_us;
@@ -150,7 +155,7 @@ mod tests {
     use super::*;
     use crate::record::Answer;
 
-    /// Of one region.
+    /// Returns a full-level run with one region, in which a session has been created and written.
     fn run() -> Run<Feed> {
         let plan = [synced(Action::Create), synced(Action::Set { field: 0 }), synced(Action::Revoke)];
         let mut run = Run::new(Feed::default()).plans(&plan).shaped(|plan| {

@@ -1,4 +1,5 @@
-//! I26: a session that lives where others can be asked, or where nobody can, is not denied.
+//! I26: a session is not reported as unknown while it is live on another node, even one in an unreachable
+//! region.
 
 use std::collections::BTreeSet;
 
@@ -7,12 +8,13 @@ use crate::oracle::{Call, CallId, Look, Oracle};
 use crate::plan::{Action, Token};
 use crate::record::{Happening, Shown};
 
-/// Nobody is told that there is no such session, or no such id, while nodes that answer hold it live.
-/// They can be asked, unless a whole region is cut off: then it cannot be told either. A caller
-/// who shows a token is denied in that case too, if what the token names has come.
+/// Checks that no node reports a session or ID as unknown while a responsive node stores it as live.
 ///
-/// Not judged: denials while single links are disturbed, since a neighbour may answer for a node
-/// that it has not heard of yet.
+/// A node can look the session up on its peers. If a region is isolated, the node cannot know, and must not
+/// report the session as unknown. The exception is a request with a causal token whose writes have arrived.
+///
+/// The check is skipped during faults on individual links, because a neighbor may respond on behalf of a node
+/// whose writes it has not received yet.
 pub(crate) struct Denials;
 
 impl Invariant for Denials {
@@ -34,6 +36,8 @@ impl Invariant for Denials {
     }
 }
 
+/// Returns whether the invariant applies to a request, given the network, the layout and any logouts of the
+/// session.
 fn is_judged(call: &Call, oracle: &Oracle) -> bool {
     let nodes = oracle.nodes();
     let ends = |other: &Call| other.planned.action == Action::Revoke;
@@ -57,7 +61,7 @@ mod tests {
     const REVOKE: usize = 4;
     const TOUCH: usize = 5;
 
-    /// Created at node 0, long after the start.
+    /// Returns a run whose session was created on node 0, 20 seconds after the start.
     fn run(faults: &[Fault]) -> Run<Denials> {
         let read = call(Action::Read);
         let by_token = PlannedOperation { token: Token::Own, ..read };

@@ -7,11 +7,13 @@ use crate::oracle::Oracle;
 use crate::plan::{Action, NodeId, SessionId};
 use crate::record::{Happening, Shown};
 
-/// Regions that do not see each other let a principal log in up to the limit in each of them. After the heal
-/// every node shows the newest logins alone, as many as the policy allows.
+/// Checks that each node ends the run with no more live sessions per principal than the policy allows.
 ///
-/// Not counted: sessions whose login may have been lost with a disk, since the list of the principal's sessions
-/// may have lost it too.
+/// During a network partition, a principal can log in up to the limit in each region. After the partition
+/// heals, only the newest logins remain live.
+///
+/// A session does not count if its login may have been lost in a disk failure, because the principal's
+/// session list may have lost it too.
 pub(crate) struct SessionsMax;
 
 impl Invariant for SessionsMax {
@@ -44,7 +46,7 @@ impl Invariant for SessionsMax {
     }
 }
 
-/// Whether a login of the principal to the session is certainly kept.
+/// Returns whether the principal has a durable login to the session.
 fn is_listed(session: SessionId, principal: &str, oracle: &Oracle) -> bool {
     let is_login =
         |action| matches!(action, Action::Login { principal: of } if format!("p{of}") == principal);
@@ -64,7 +66,8 @@ mod tests {
         live(|content| content.principal = Some("p1".into()))
     }
 
-    /// The end of a run in which node 1 shows two sessions of a principal.
+    /// Finishes a run in which a principal logged in to two sessions. Node 1 reports the first as live, and
+    /// the other as `second`.
     fn end(allowed: Option<u64>, second: Shown) -> Result<(), String> {
         let other = |action| PlannedOperation { session: SessionId(1), ..synced(action) };
         let plan = [synced(Action::Create), synced(LOGIN), other(Action::Create), other(LOGIN)];

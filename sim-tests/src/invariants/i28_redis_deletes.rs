@@ -6,8 +6,8 @@ use crate::oracle::redis::{KeyHistory, Operation, Seen};
 use crate::plan::redis::Family;
 use crate::record::{Happening, RedisReply};
 
-/// An acknowledged delete wins over every write that had not seen it, and the logout rules discard
-/// stale writes of sessions.
+/// Checks that an acknowledged delete wins over every write that had not seen it, and that the logout rules
+/// discard stale session writes.
 pub(crate) struct RedisDeletes;
 
 impl Invariant for RedisDeletes {
@@ -33,6 +33,7 @@ fn check(history: &KeyHistory<'_>) -> Result<(), String> {
         let found_key =
             |delete: &&Operation| !matches!(delete.reply, RedisReply::Nil | RedisReply::Integer(0));
         for delete in history.deletes().filter(found_key).filter(|delete| history.reaches(delete, reader)) {
+            // Express sessions use the `never` rule, so no write may bring a deleted key back.
             let is_undone = history.key.family == Family::ExpressSession
                 || is_stale_save(history, write, delete)
                 || reader.is_final && loses_to(history, write, delete);
@@ -44,7 +45,8 @@ fn check(history: &KeyHistory<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// The `if_seen_absent` rule: the connection read the session, and another one deleted it since.
+/// Returns whether the `if_seen_absent` rule must discard a write: its connection read the session, which was
+/// then deleted before the write.
 fn is_stale_save(history: &KeyHistory<'_>, write: &Operation, delete: &Operation) -> bool {
     let is_stale = |read: &Operation| {
         matches!(read.reply, RedisReply::Text(_))
@@ -56,7 +58,8 @@ fn is_stale_save(history: &KeyHistory<'_>, write: &Operation, delete: &Operation
     history.key.family == Family::PhpSession && history.read_before(write).is_some_and(is_stale)
 }
 
-/// Whether a write had seen neither this delete nor one that may have a later timestamp.
+/// Returns whether a write must lose to a delete, because it had seen neither that delete nor any delete that
+/// may have a later timestamp.
 fn loses_to(history: &KeyHistory<'_>, write: &Operation, delete: &Operation) -> bool {
     let is_unseen = |delete: &Operation| write.precedes(delete) || history.health.separates(delete, write);
     let is_older = |other: &Operation| other.end.us + history.skew_us() < delete.start.us;

@@ -7,8 +7,10 @@ use crate::oracle::Oracle;
 use crate::oracle::redis::KeyHistory;
 use crate::record::Happening;
 
-/// Every reply is explained by a write that was not replaced. This covers values that nobody wrote,
-/// read-your-writes in a region, lost writes, TTLs and the per-field merge of hashes and sets.
+/// Checks that every reply matches a write that has not been superseded.
+///
+/// This detects invented values and lost writes. It also covers read-your-writes within a region, TTLs, and
+/// the per-field merge of hashes and sets.
 pub(crate) struct RedisValues;
 
 impl Invariant for RedisValues {

@@ -8,7 +8,8 @@ use crate::oracle::redis::{KeyHistory, Operation, Seen};
 use crate::plan::redis::{Command, Family};
 use crate::record::{Happening, RedisReply};
 
-/// Counters are exact, no two commands replace the same version, and no transfer is half visible.
+/// Checks that counters are exact, that no two commands replace the same version of a key, and that no client
+/// sees half of a transfer.
 pub(crate) struct RedisAtomicity;
 
 impl Invariant for RedisAtomicity {
@@ -22,6 +23,7 @@ impl Invariant for RedisAtomicity {
 
     fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
         oracle.check_redis_keys(|history| match history.key.family {
+            // Atomicity is guaranteed only within a region, so skip keys that several regions write.
             _ if history.key.home.is_none() => Ok(()),
             Family::Counter => counted(history),
             Family::Pair => replaced_once(history).and_then(|()| untorn(history)),
@@ -30,11 +32,13 @@ impl Invariant for RedisAtomicity {
     }
 }
 
-/// Finds two lock holders, two `GETDEL`s of one value, and lost updates.
+/// Fails if two commands replaced the same version of a slot. This detects two holders of one lock, two
+/// `GETDEL`s of one value, and lost updates.
 fn replaced_once(history: &KeyHistory<'_>) -> Result<(), String> {
     let mut successors: BTreeMap<(u8, Option<usize>), Vec<&Operation>> = BTreeMap::new();
     for observation in &history.observations {
         let operation = observation.operation;
+        // The version that an operation replaced is known only if exactly one write can explain its reply.
         let [source] = history.sources(observation)[..] else { continue };
         if !history.overwrites(operation, observation.slot) {
             continue;
@@ -48,8 +52,10 @@ fn replaced_once(history: &KeyHistory<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// The keys of a pair differ only after a transfer that failed, or ran while the region was exempt.
+/// Fails if a reader saw different values in the two keys of a pair. They may differ only after a transfer
+/// that failed, or that ran while the region was exempt.
 fn untorn(history: &KeyHistory<'_>) -> Result<(), String> {
+    // Each operation on a pair contributes two consecutive observations, one per key.
     for pair in history.observations.chunks_exact(2) {
         let reader = pair[0].operation;
         let is_whole = |seen: Seen| match seen {
@@ -65,6 +71,8 @@ fn untorn(history: &KeyHistory<'_>) -> Result<(), String> {
     Ok(())
 }
 
+/// Fails if a counter lost an increment, counted more increments than were sent, or differs between regions
+/// at the end of the run.
 fn counted(history: &KeyHistory<'_>) -> Result<(), String> {
     let increments = || history.operations.iter().filter(|other| other.request.command == Command::Increment);
     let mut final_count = None;

@@ -8,10 +8,12 @@ use crate::oracle::redis::{KeyHistory, Operation};
 use crate::plan::redis::{Command, Family};
 use crate::record::Happening;
 
-/// Below the 300 ms for which a node waits for a silent peer.
+/// The latency limit for a command in a healthy region. It is below the 300 ms for which a node waits for an
+/// unresponsive peer.
 const LATENCY_US_MAX: u64 = 280_000;
 
-/// While nothing is wrong inside a region, its writes and its reads of known keys neither fail nor wait.
+/// Checks that writes, and reads of known keys, succeed promptly in a healthy region, whatever happens to
+/// other regions.
 pub(crate) struct RedisLocalFirst;
 
 impl Invariant for RedisLocalFirst {
@@ -24,7 +26,7 @@ impl Invariant for RedisLocalFirst {
     }
 
     fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
-        // Replies come in order, so one read that asks other regions may delay its whole pipeline.
+        // Replies are sent in order, so one read that queries other regions may delay its whole pipeline.
         let mut may_wait = BTreeSet::new();
         oracle.check_redis_keys(|history| {
             let remote = history.operations.iter().filter(|read| is_lookup(read) && !is_known(history, read));
@@ -33,7 +35,8 @@ impl Invariant for RedisLocalFirst {
         })?;
         oracle.check_redis_keys(|history| {
             let is_late = |operation: &Operation| {
-                // Commands on one key run one after another.
+                // Commands on one key run sequentially, so allow extra time for each earlier command in the
+                // pipeline.
                 let turn = (operation.request.id - operation.request.pipeline) as u64;
                 operation.returned_us - operation.start.us > LATENCY_US_MAX + turn * LATENCY_US_MAX / 4
             };
@@ -50,12 +53,14 @@ impl Invariant for RedisLocalFirst {
     }
 }
 
-/// `GETDEL` looks up an unknown key as a read does, since a token may come from another region.
+/// Returns whether a command queries other regions for an unknown key. Reads do, and so does `GETDEL`,
+/// because a one-time token may have been written in another region.
 fn is_lookup(operation: &Operation) -> bool {
     operation.is_read() || operation.request.command == Command::Take
 }
 
-/// Whether the reader's region must have a record of the key. Only sessions keep their tombstones.
+/// Returns whether the reader's region must have a record of the key. Among deleted keys, only sessions keep
+/// their tombstones.
 fn is_known(history: &KeyHistory<'_>, read: &Operation) -> bool {
     let is_session = matches!(history.key.family, Family::ExpressSession | Family::PhpSession);
     let may_be_gone = history.key.family == Family::Set

@@ -1,16 +1,21 @@
-//! I32: a ready node whose region is connected serves no session that was revoked in that region more than 5 s ago.
+//! I32: five seconds after a revocation, no ready node in the same region serves the session, provided that
+//! the region's nodes are connected.
 
 use super::Invariant;
 use crate::oracle::{Call, Oracle};
 use crate::plan::{Action, Level, NodeId, SessionId};
 use crate::record::{Answer, Happening, Shown};
 
-/// The bound that docs/operate/recovery.md states, in microseconds.
+/// The time within which a revocation must take effect in its region, in microseconds, as stated in
+/// `docs/operate/recovery.md`.
 const BOUND_US: u64 = 5_000_000;
 
-/// The serving node may have been down, paused or restored in any way. The region counts as connected if, for the length
-/// of the bound, no fault has disturbed its links and the node that acknowledged the revocation has run and still had it.
-/// Faulty clocks and disks are left out: they hold writes back by design.
+/// Checks that a node does not serve a session that was revoked in its region over five seconds earlier, even
+/// after an outage, pause or restore.
+///
+/// The check requires that local links were healthy during those five seconds, and that the revoking node
+/// kept running and still had the revocation. Nodes with clock or disk faults are exempt, because those
+/// faults delay writes by design.
 pub(crate) struct CurrentReads;
 
 impl Invariant for CurrentReads {
@@ -28,7 +33,7 @@ impl Invariant for CurrentReads {
                 let Some(call) = oracle.call((*operation, *again)) else { return Ok(()) };
                 served(*node, call.planned.session, (call.invoked_us, at_us), oracle)
             }
-            // At the core level a probe looks into the engine, which is no request.
+            // A core-level probe reads the engine directly, so it does not count as a served request.
             Happening::Probed { node, session, shown: Shown::Live(_), .. }
                 if oracle.plan().level == Level::Full =>
             {

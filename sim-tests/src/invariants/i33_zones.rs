@@ -1,11 +1,14 @@
-//! I33: the loss of one of three availability zones takes the quorum from no partition.
+//! I33: every partition keeps its quorum when one of three availability zones fails.
 
 use super::Invariant;
 use crate::oracle::Oracle;
 use crate::plan::{Consistency, Fault};
 use crate::record::{Answer, Happening};
 
-/// Judged in plans in which nothing else goes wrong, since any other fault may take a second replica.
+/// Checks that `LocalQuorum` writes reach their quorum while one zone is down.
+///
+/// The check applies only to plans without other faults, because any other fault could disable a second
+/// replica.
 pub(crate) struct Zones;
 
 impl Invariant for Zones {

@@ -1,8 +1,8 @@
-//! What must hold, one file each, and how a run is judged by all of them.
+//! The invariants that every run must satisfy, one per file, and the checker that applies them.
 //!
-//! I2 (the laws of merge) is judged where merge lives: by the property tests of
-//! the node's `session` room. I19 (overload) is judged by none. I24 (tenancy), I25 (the change feed) and I28 to I31 (Redis
-//! clients) are judged at the full level alone.
+//! Property tests in the node's `session` module check I2 (the merge laws). I19 (overload) is not checked.
+//! I24 (tenant isolation), I25 (the change feed) and I28 to I31 (Redis clients) are checked only at the full
+//! level.
 
 mod i01_convergence;
 mod i03_durability;
@@ -46,28 +46,28 @@ use crate::oracle::Oracle;
 use crate::plan::{FaultClass, Plan};
 use crate::record::{Counts, Happening, RedisCounts, Violation};
 
-/// One property.
+/// A property that must be true in every simulated run.
 pub(crate) trait Invariant: Send {
-    /// Its id, such as `I6`.
+    /// Returns the invariant's ID, such as `I6`.
     fn id(&self) -> &'static str;
 
-    /// Looks at something that happened; the oracle knows of it already.
+    /// Checks one event. The oracle has already recorded the event.
     ///
     /// # Errors
-    /// Says what was seen and what should have been.
+    /// Returns a description of the violation.
     fn check(&mut self, at_us: u64, happening: &Happening, oracle: &Oracle) -> Result<(), String>;
 
-    /// Looks at the whole run once it is over.
+    /// Checks the complete run after it has ended.
     ///
     /// # Errors
-    /// Says what was seen and what should have been.
+    /// Returns a description of the violation.
     fn finish(&mut self, oracle: &Oracle) -> Result<(), String> {
         let _ = oracle;
         Ok(())
     }
 }
 
-/// The oracle and all invariants.
+/// Feeds a run's events to the oracle, and checks them against all invariants.
 pub(crate) struct Judges {
     oracle: Oracle,
     invariants: Vec<Box<dyn Invariant>>,
@@ -111,6 +111,7 @@ impl Judges {
         Self { oracle: Oracle::new(plan), invariants }
     }
 
+    /// Records an event in the oracle, and returns the first violation that the event causes.
     pub(crate) fn judge(&mut self, at_us: u64, happening: &Happening) -> Result<(), Violation> {
         self.oracle.learn(at_us, happening);
         if let Happening::Impossible { invariant, detail } = happening {

@@ -1,4 +1,4 @@
-//! The Redis invariants on histories written out by request.
+//! Tests of the Redis invariants, using handwritten request histories.
 
 use super::i28_redis_deletes::RedisDeletes;
 use super::i29_redis_values::RedisValues;
@@ -12,7 +12,7 @@ use crate::plan::{Cut, Fault, NodeId};
 use crate::record::RedisReply::{self, Array, Integer, Nil};
 use crate::record::{LostDisk, NodeState, Phase, RedisRequest, Sample};
 
-/// Reports the ID of the first Redis invariant that fails.
+/// Runs all four Redis invariants, and reports the ID of the first one that fails.
 struct All;
 
 impl Invariant for All {
@@ -34,13 +34,13 @@ impl Invariant for All {
 const REGION_CUT: usize = 0;
 const SPLIT: usize = 1;
 
-/// Requests on one key, in three regions of three nodes.
+/// Builds a history of requests on one key, in a cluster of three regions with three nodes each.
 struct Script {
     run: Run<All>,
     key: Key,
     next_id: usize,
     region: usize,
-    /// None: each request has its own connection.
+    /// The connection for subsequent requests. If it is `None`, each request uses its own connection.
     connection: Option<usize>,
 }
 
@@ -90,6 +90,7 @@ impl Script {
     }
 
     fn at(&mut self, region: usize) -> &mut Self {
+        // Selecting a region before the first request makes the key one that all regions may write.
         self.key.home = self.key.home.filter(|_| self.next_id > 0);
         self.region = region;
         self

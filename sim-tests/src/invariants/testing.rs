@@ -1,4 +1,4 @@
-//! Runs made by hand, for the tests of invariants.
+//! Helpers for testing an invariant against a handwritten sequence of events.
 
 use super::Invariant;
 use crate::oracle::Oracle;
@@ -13,17 +13,19 @@ use crate::record::{
 pub(super) const SESSION: SessionId = SessionId(0);
 pub(super) const N: [NodeId; 4] = [NodeId(0), NodeId(1), NodeId(2), NodeId(3)];
 
-/// One invariant over a run of three regions of three nodes: nodes 0, 1, 2 are of the first.
+/// A handwritten run that checks one invariant. The cluster has three regions of three nodes, and nodes 0 to
+/// 2 form the first region.
 pub(super) struct Run<I> {
     plan: Plan,
+    /// Created when the first event is recorded, so that tests can modify the plan until then.
     oracle: Option<Oracle>,
     invariant: I,
     now_ms: u64,
-    /// The id that calls show from now on.
+    /// The session ID that subsequent requests present.
     shows: IdName,
 }
 
-/// A call of client 0 on the only session.
+/// Returns a buffered `LocalOne` operation by client 0 on `SESSION`.
 pub(super) fn call(action: Action) -> PlannedOperation {
     PlannedOperation {
         at_ms: 0,
@@ -43,7 +45,7 @@ pub(super) fn synced(action: Action) -> PlannedOperation {
     PlannedOperation { durability: Durability::Synced, ..call(action) }
 }
 
-/// A live session as it is right after its creation at the run's start.
+/// Returns the content of a session that operation 0 created at the start of the run.
 pub(super) fn content() -> Content {
     let deadline_ms = EPOCH_MS + 3_600_000;
     let attributes = [(BORN.to_owned(), value_of(0))].into();
@@ -55,6 +57,7 @@ pub(super) fn content() -> Content {
     }
 }
 
+/// Returns a live session state, with `change` applied to the initial content.
 pub(super) fn live(change: impl FnOnce(&mut Content)) -> Shown {
     let mut content = content();
     change(&mut content);
@@ -78,7 +81,7 @@ impl<I: Invariant> Run<I> {
         Self { plan, oracle: None, invariant, now_ms: 0, shows: IdName::First }
     }
 
-    /// Operation numbers follow the order.
+    /// Sets the plan's operations. Other methods refer to an operation by its index in this list.
     pub(super) fn plans(mut self, operations: &[PlannedOperation]) -> Self {
         self.plan.operations = operations.to_vec();
         self
@@ -107,6 +110,7 @@ impl<I: Invariant> Run<I> {
         self
     }
 
+    /// Advances time by one millisecond, records an event, and checks it against the invariant.
     pub(super) fn tell(&mut self, happening: Happening) -> Result<(), String> {
         let oracle = self.oracle.get_or_insert_with(|| Oracle::new(&self.plan));
         self.now_ms += 1;
@@ -128,7 +132,7 @@ impl<I: Invariant> Run<I> {
         self.tell(Happening::Answered { operation, again: false, answer })
     }
 
-    /// Sent and answered at once.
+    /// Sends an operation's request, and immediately completes it with `result`.
     pub(super) fn done(&mut self, operation: usize, answer: Answer) -> Result<(), String> {
         self.invoke(operation).answer(operation, answer)
     }
@@ -138,6 +142,7 @@ impl<I: Invariant> Run<I> {
         self.tell(Happening::Answered { operation, again: true, answer })
     }
 
+    /// Sends a write, which `node` immediately acknowledges.
     pub(super) fn made(&mut self, operation: usize, node: NodeId) -> &mut Self {
         self.done(operation, Answer::Acknowledged { node }).unwrap();
         self
@@ -161,7 +166,7 @@ impl<I: Invariant> Run<I> {
         self
     }
 
-    /// Power is lost, and a part of the disk; then it starts again.
+    /// Crashes a node with the given loss of disk contents, and then restarts it.
     pub(super) fn crash(&mut self, node: NodeId, lost: LostDisk) -> &mut Self {
         self.state(node, NodeState::Down);
         self.tell(Happening::DiskLost { node, lost }).unwrap();

@@ -1,4 +1,4 @@
-//! One sending of one planned operation, and what became of it.
+//! The oracle's record of a single request and its result.
 
 use std::collections::BTreeSet;
 
@@ -6,47 +6,49 @@ use super::nodes::Custody;
 use crate::plan::{Durability, NodeId, PlannedOperation};
 use crate::record::{IdName, Refusal, Shown};
 
-/// The operation's index, and whether it was the second sending.
+/// Identifies a request by its operation's index in the plan, and by whether it is that operation's retry.
 pub(crate) type CallId = (usize, bool);
 
-/// What is known of a call's end.
+/// The status of a request: pending, or completed with a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// Not answered yet.
+    /// The request has not completed yet.
     Pending,
-    /// Kept as its levels promise.
+    /// This node applied the write, which met its consistency level and durability.
     Acknowledged(NodeId),
-    /// Made there; too few confirmed.
+    /// This node applied the write, but too few replicas confirmed it in time.
     Partly(NodeId),
-    /// A read.
+    /// This node served the read and returned this state.
     Read(NodeId, Shown),
-    /// It changed nothing.
+    /// The request was rejected and had no effect.
     Refused(Refusal),
-    /// A time-out: it may still take effect.
+    /// The request timed out, and may still take effect.
     Unknown,
 }
 
-/// A call.
+/// A request that a client has sent, with its timing and status.
 #[derive(Clone, Debug)]
 pub(crate) struct Call {
     pub(crate) id: CallId,
     pub(crate) planned: PlannedOperation,
-    /// The id that it showed.
+    /// The session ID that the request presented.
     pub(crate) shows: IdName,
     pub(crate) invoked_us: u64,
     pub(crate) answered_us: Option<u64>,
     pub(crate) fate: Fate,
-    /// The calls whose effects its token is known to name.
+    /// The writes that the request's causal token is known to cover.
     pub(crate) covered: BTreeSet<CallId>,
 }
 
 impl Call {
-    /// False only if it is certain that it changed nothing.
+    /// Returns whether the request may have changed anything, which is true of every write that was not
+    /// rejected.
     pub(crate) fn may_have_effect(&self) -> bool {
         self.planned.action.is_write() && !matches!(self.fate, Fate::Refused(_))
     }
 
-    /// Where it was made and when that was known, if it was certainly made.
+    /// Returns the node that applied the write and the time of the response, if the write is known to have
+    /// been applied.
     pub(crate) fn made(&self) -> Option<(NodeId, u64)> {
         match self.fate {
             Fate::Acknowledged(node) | Fate::Partly(node) => Some((node, self.answered_us?)),
@@ -54,12 +56,12 @@ impl Call {
         }
     }
 
-    /// Where it was acknowledged and when.
+    /// Returns the acknowledging node and the time of the response, if the write was acknowledged.
     pub(crate) fn acknowledged(&self) -> Option<(NodeId, u64)> {
         self.made().filter(|_| matches!(self.fate, Fate::Acknowledged(_)))
     }
 
-    /// What the node that made it has done for it.
+    /// Returns how durably the responding node is known to have stored the write.
     pub(crate) fn custody(&self) -> Custody {
         match (self.planned.durability, &self.fate) {
             (Durability::Synced, Fate::Acknowledged(_)) => Custody::Synced,
@@ -67,7 +69,7 @@ impl Call {
         }
     }
 
-    /// True if it was certainly over before another was sent.
+    /// Returns whether the write is known to have been applied before `at_us`.
     pub(crate) fn ended_before(&self, at_us: u64) -> bool {
         self.made().is_some_and(|(_, answered_us)| answered_us < at_us)
     }

@@ -1,4 +1,4 @@
-//! What a state may show where certain writes are held.
+//! Checks an observed session state against the writes that the replica must have.
 
 use std::collections::BTreeSet;
 
@@ -6,24 +6,24 @@ use super::{Call, CallId, Oracle};
 use crate::plan::{Action, BORN, NodeId, SessionId, value_of};
 use crate::record::{Content, IdName, Shown};
 
-/// A look at a session.
+/// A session state that a read or probe observed, with the circumstances of the observation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Look<'a> {
     pub(crate) session: SessionId,
     pub(crate) shown: &'a Shown,
-    /// The id by which; a look into a node needs none.
+    /// The session ID that the read presented. A probe needs no ID, and uses the original one here.
     pub(crate) by: IdName,
-    /// Who showed it, if that is known.
+    /// The node that reported the state, if it is known.
     pub(crate) node: Option<NodeId>,
-    /// When at the latest, in microseconds.
+    /// The latest time at which the state may have been read, in microseconds.
     pub(crate) until_us: u64,
 }
 
 impl Oracle {
-    /// Whether a replica that holds all of `required` may show this.
+    /// Checks that a replica that has all `required` writes may report the observed state.
     ///
     /// # Errors
-    /// Says what is missing or should not be there.
+    /// Returns a description of the missing or unexpected content.
     pub(crate) fn check_look(&self, look: Look<'_>, required: &BTreeSet<CallId>) -> Result<(), String> {
         let Look { session, shown, .. } = look;
         if !self.is_planned(session) {
@@ -48,6 +48,8 @@ impl Oracle {
                     None => Err(format!("{by} reports {session} as revoked, but no request revoked it")),
                 }
             }
+            // A session that must exist may still be reported as absent if the replica does not know the
+            // presented ID, or if the session has expired.
             Shown::Absent => match required_of(Action::Create) {
                 Some((create, _))
                     if !self.may_be_unknown(session, look.by, required)
@@ -57,7 +59,7 @@ impl Oracle {
                 }
                 _ => Ok(()),
             },
-            // What has ended has no id any more.
+            // A revoked session has no current ID, so it must not be reported as rotated.
             Shown::Rotated => match required_of(Action::Revoke) {
                 Some((revoke, _)) => {
                     Err(format!("{by} reports {session} as rotated, but request {revoke} revoked it"))
@@ -91,7 +93,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// A session without what it was created with is only a part of one.
+    /// Checks that a session has the attribute that it was created with. Without it, the record is
+    /// incomplete.
     fn check_born(&self, session: SessionId, content: &Content) -> Result<(), String> {
         let born = content.attributes.get(BORN);
         match born.map(|born| self.creates(session).iter().any(|create| value_of(create.id.0) == *born)) {
@@ -101,6 +104,7 @@ impl Oracle {
         }
     }
 
+    /// Checks that some request wrote an attribute's value, and that no required write has superseded it.
     fn check_value(
         &self,
         session: SessionId,
@@ -124,7 +128,8 @@ impl Oracle {
         Ok(())
     }
 
-    /// Whatever must be there and is not may have been removed.
+    /// Checks that every required attribute, set member and login is present, unless a request may have
+    /// removed it.
     fn check_missing(
         &self,
         session: SessionId,
@@ -149,6 +154,7 @@ impl Oracle {
         Ok(())
     }
 
+    /// Checks that a set member has an addition that no required removal has superseded.
     fn check_member(
         &self,
         session: SessionId,
@@ -160,13 +166,14 @@ impl Oracle {
         };
         let is_removal = |call: &Call| of_member(call) && !adds(call.planned.action);
         let mut additions = self.effects(session).filter(|call| of_member(call) && adds(call.planned.action));
-        // An addition that no removal had seen wins.
+        // The set is add-wins: a member remains unless a removal has seen each of its additions.
         if additions.any(|addition| !self.is_superseded(addition, required, is_removal)) {
             return Ok(());
         }
         Err(format!("{member} is in the set of {session}, but it was never added or was later removed"))
     }
 
+    /// Checks that the principal has a login to the session that no required login has superseded.
     fn check_principal(
         &self,
         session: SessionId,
@@ -187,7 +194,7 @@ impl Oracle {
     }
 }
 
-/// A part of a session that writes compete for.
+/// A part of a session on which concurrent writes can conflict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Field {
     Attribute(u8),

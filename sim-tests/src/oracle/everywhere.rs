@@ -1,4 +1,5 @@
-//! What a log-out everywhere, the end of a namespace, or the limit of a principal's sessions may have ended.
+//! Determines which sessions may have been ended by a global logout, a namespace logout or a principal's
+//! session limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,7 +7,7 @@ use super::{Call, Oracle};
 use crate::plan::{Action, SessionId};
 
 impl Oracle {
-    /// The calls that logged principals out everywhere and may have done so.
+    /// Returns the global logout requests that may have taken effect, each with its principal.
     pub(crate) fn logouts_everywhere(&self) -> impl Iterator<Item = (&Call, u8)> {
         self.calls.values().filter_map(|call| match call.planned.action {
             Action::LogOutEverywhere { principal } if call.may_have_effect() => Some((call, principal)),
@@ -14,21 +15,22 @@ impl Oracle {
         })
     }
 
-    /// The calls that ended all sessions of the namespace and may have done so.
+    /// Returns the namespace logout requests that may have taken effect.
     pub(crate) fn namespace_ends(&self) -> impl Iterator<Item = &Call> {
         let ends = self.calls.values().filter(|call| call.planned.action == Action::EndNamespace);
         ends.filter(|call| call.may_have_effect())
     }
 
-    /// Whether the session may have been ended from outside: with its namespace, by a logout everywhere, or because
-    /// its principal logged in to more sessions than the policy allows.
+    /// Returns whether a session may have ended without being revoked directly: by a global logout, a
+    /// namespace logout or its principal's session limit.
     pub(crate) fn may_be_logged_out(&self, session: SessionId) -> bool {
         self.logouts_everywhere().any(|(_, principal)| self.logins(session, principal).next().is_some())
             || self.may_be_too_many(session)
             || self.may_have_ended_with_its_namespace(session)
     }
 
-    /// Who makes a session after the answer has one that goes on.
+    /// Returns whether a namespace logout may have ended the session. A session that was created after the
+    /// logout's response is not affected.
     fn may_have_ended_with_its_namespace(&self, session: SessionId) -> bool {
         self.namespace_ends().any(|end| {
             let answered_us = end.made().map_or(u64::MAX, |(_, answered_us)| answered_us);
@@ -40,13 +42,15 @@ impl Oracle {
         self.effects(session).filter(|call| call.planned.action == Action::Create)
     }
 
-    /// Whether the session was there before the call was sent first that ended its namespace.
+    /// Returns whether the session is known to have been created before a namespace logout was first sent.
     pub(crate) fn was_created_before(&self, session: SessionId, end: &Call) -> bool {
         let first = self.call((end.id.0, false)).unwrap_or(end);
         let creations = self.creations(session);
         creations.clone().next().is_some() && { creations }.all(|it| it.ended_before(first.invoked_us))
     }
 
+    /// Returns whether a principal of this session may have logged in to more sessions than the policy
+    /// allows.
     fn may_be_too_many(&self, session: SessionId) -> bool {
         let Some(allowed) = self.plan().shape.sessions_max else { return false };
         let mut sessions: BTreeMap<u8, BTreeSet<SessionId>> = BTreeMap::new();
@@ -58,15 +62,17 @@ impl Oracle {
         sessions.values().any(|of_one| of_one.contains(&session) && of_one.len() as u64 > allowed)
     }
 
-    /// The logins of a principal to a session that may have taken effect.
+    /// Returns the principal's logins to a session that may have taken effect.
     pub(crate) fn logins(&self, session: SessionId, principal: u8) -> impl Iterator<Item = &Call> {
         let login = Action::Login { principal };
         self.effects(session).filter(move |call| call.planned.action == login)
     }
 
-    /// Whether every login of the principal to the session was over before the call was sent
-    /// first, so that none of them can have known of it. A node that remembers the first
-    /// sending answers the second without making it again.
+    /// Returns whether all of the principal's logins to the session were applied before `logout` was first
+    /// sent. If so, none of them can have seen the logout.
+    ///
+    /// The first request counts even if `logout` is a retry, because a node that remembers the first request
+    /// does not apply the retry.
     pub(crate) fn all_logged_in_before(&self, session: SessionId, principal: u8, logout: &Call) -> bool {
         let first = self.call((logout.id.0, false)).unwrap_or(logout);
         let mut logins = self.logins(session, principal);

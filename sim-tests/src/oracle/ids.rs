@@ -1,4 +1,4 @@
-//! Which of a session's ids may be accepted, and which may be refused.
+//! Determines which of a session's IDs a node may accept or reject after rotations.
 
 use std::collections::BTreeSet;
 
@@ -7,35 +7,37 @@ use crate::clients::may_send_elsewhere;
 use crate::plan::{Action, Level, SessionId};
 use crate::record::IdName;
 
-/// An id that a node has judged.
+/// A session ID that a node accepted or rejected, and the time span in which it did so.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct IdLook {
     pub(crate) session: SessionId,
     pub(crate) id: IdName,
-    /// When at the earliest and at the latest, in microseconds.
+    /// The earliest and latest time at which the node may have checked the ID, in microseconds.
     pub(crate) span_us: (u64, u64),
 }
 
-/// So many replaced ids are remembered by the product.
+/// The number of replaced IDs that a session remembers.
 const REPLACED_MAX: usize = 8;
 
 impl Oracle {
-    /// The rotations of a session that may have been made.
+    /// Returns the rotations of a session that may have taken effect, each with its grace period in
+    /// microseconds.
     fn rotations(&self, session: SessionId) -> impl Iterator<Item = (&Call, u64)> {
         self.effects(session).filter_map(|call| Some((call, grace_us(call)?)))
     }
 
-    /// Whether a replica that holds `required` may never have heard of an id, or have forgotten it.
+    /// Returns whether a replica that has all `required` writes may not know an ID, because it lacks the ID's
+    /// rotation or has forgotten the ID.
     pub(super) fn may_be_unknown(&self, session: SessionId, id: IdName, required: &BTreeSet<CallId>) -> bool {
         let IdName::Of(operation) = id else { return false };
         let is_held = [false, true].iter().any(|again| required.contains(&(operation, *again)));
         !is_held || self.rotations(session).count() >= REPLACED_MAX
     }
 
-    /// Whether a replica that holds `required` may accept an id.
+    /// Checks that a replica that has all `required` writes may accept the observed ID.
     ///
     /// # Errors
-    /// Says what has replaced it.
+    /// Returns an error that names the rotation that replaced the ID.
     pub(crate) fn check_accepted(&self, look: IdLook, required: &BTreeSet<CallId>) -> Result<(), String> {
         let IdLook { session, id, .. } = look;
         let held = self.rotations(session).filter(|(call, _)| required.contains(&call.id));
@@ -55,10 +57,10 @@ impl Oracle {
         Ok(())
     }
 
-    /// Whether an id may be the session's where `required` is held.
+    /// Checks that `id` may be the session's current ID on a replica that has all `required` writes.
     ///
     /// # Errors
-    /// Says what has replaced it, or that nobody gave it.
+    /// Returns an error if a required rotation replaced the ID, or if no request generated it.
     pub(crate) fn check_current(
         &self,
         session: SessionId,
@@ -82,10 +84,11 @@ impl Oracle {
         }
     }
 
-    /// Whether an id may be refused because another one took its place.
+    /// Checks that a node may reject the observed ID as rotated.
     ///
     /// # Errors
-    /// Says that none did, or that its grace is not over.
+    /// Returns an error if no rotation may have replaced the ID, or if the ID's grace period cannot have
+    /// ended.
     pub(crate) fn check_refused(&self, look: IdLook) -> Result<(), String> {
         let IdLook { session, id, span_us: (_, until_us) } = look;
         self.check_rotated(session, id)?;
@@ -101,10 +104,10 @@ impl Oracle {
         Err(format!("{session} was rejected with {id} before that ID's grace period ended"))
     }
 
-    /// Whether another id may have taken the place of this one.
+    /// Checks that some rotation may have replaced `id`.
     ///
     /// # Errors
-    /// Says that none did.
+    /// Returns an error if no rotation can have replaced the ID.
     pub(crate) fn check_rotated(&self, session: SessionId, id: IdName) -> Result<(), String> {
         if self.rotations(session).any(|(call, _)| self.may_replace(call, id)) {
             return Ok(());
@@ -112,8 +115,11 @@ impl Oracle {
         Err(format!("{session} was reported as rotated, but no rotation replaced {id}"))
     }
 
-    /// Whether a rotation without grace, where it is known, leaves an id nothing: it came
-    /// after it, or the id has seen no rotation without grace that may come out above it.
+    /// Returns whether a rotation without a grace period invalidates `id` on every replica that has the
+    /// rotation.
+    ///
+    /// A rotation never invalidates an ID that descends from it. It invalidates any other ID, unless that
+    /// ID's lineage has another rotation without a grace period that may win the conflict.
     fn is_beaten(&self, id: IdName, rotation: &Call) -> bool {
         let line = self.line(id);
         if line.contains(&rotation.id.0) {
@@ -126,8 +132,8 @@ impl Oracle {
         }
     }
 
-    /// Whether a rotation came after an id for certain, so that it is not the session's
-    /// where the rotation is known.
+    /// Returns whether a rotation certainly came after `id` was generated. If so, `id` is not current on any
+    /// replica that has the rotation.
     fn comes_before(&self, id: IdName, rotation: &Call) -> bool {
         match id {
             IdName::First => true,
@@ -137,13 +143,15 @@ impl Oracle {
         }
     }
 
-    /// Whether a rotation may take the place of an id: it is not certain that it came before.
+    /// Returns whether a rotation may have replaced `id`. It may, unless it generated the ID or is known to
+    /// precede it.
     fn may_replace(&self, rotation: &Call, id: IdName) -> bool {
         let operation = rotation.id.0;
         IdName::Of(operation) != id && !(self.line(id).contains(&operation) && self.is_made_once(operation))
     }
 
-    /// Whether all graces that a replaced id was ever left are over.
+    /// Returns whether every grace period that the observed ID may have been granted ended before the
+    /// observation.
     fn is_grace_over(&self, look: IdLook) -> bool {
         let IdLook { session, id, span_us: (from_us, until_us) } = look;
         let leaves = |call: &Call| call.shows == id || IdName::Of(call.id.0) == id;
@@ -155,7 +163,7 @@ impl Oracle {
         !self.nodes().has_any_clock_trouble(until_us) && leaving.all(is_over)
     }
 
-    /// The rotations by which an id came about, the last one first.
+    /// Returns the plan indexes of the chain of rotations that led to `id`, newest first.
     fn line(&self, id: IdName) -> Vec<usize> {
         let mut line = Vec::new();
         let mut next = id;
@@ -173,7 +181,8 @@ impl Oracle {
         self.call((operation, false)).and_then(grace_us)
     }
 
-    /// Whether a rotation cannot have been made a second time, by a replica that did not know of the first.
+    /// Returns whether a rotation was applied at most once. A retry on a replica that has not seen the first
+    /// request could apply it again.
     fn is_made_once(&self, operation: usize) -> bool {
         let client = self.plan().operations.get(operation).map(|planned| planned.client);
         let elsewhere = self.plan().level == Level::Full && client.is_some_and(may_send_elsewhere);
@@ -181,7 +190,7 @@ impl Oracle {
     }
 }
 
-/// Of a rotation.
+/// Returns a rotation's grace period in microseconds, or `None` if the request is not a rotation.
 fn grace_us(call: &Call) -> Option<u64> {
     match call.planned.action {
         Action::Rotate { grace_ms } => Some(1_000 * u64::from(grace_ms)),

@@ -1,9 +1,8 @@
-//! What the clients were told, and what may therefore be true.
+//! The oracle: a model of the session states that are allowed, given the responses that clients received.
 //!
-//! The oracle never asks the product. It knows each call with its times and its
-//! answer, and what happened to nodes, and from that says which writes a state
-//! must show and which it may show. A time-out is never a failure: such a write
-//! may take effect at any later time, or never.
+//! The oracle never queries the system under test. It tracks the timing and result of each request, and the
+//! faults of each node. From these, it derives which writes a replica must reflect and which it may reflect.
+//! A timeout is never treated as a failure, because such a write may take effect at any later time, or never.
 
 mod call;
 mod content;
@@ -27,24 +26,27 @@ pub(crate) use nodes::{Custody, Nodes};
 use crate::plan::{Action, FaultClass, Level, NodeId, Plan, SessionId, Token, operation_of};
 use crate::record::{Answer, Counts, Happening, IdName, NodeState, Phase, Refusal, Shown};
 
-/// The longest that a look at a node may take at the full level.
+/// The maximum duration of a probe at the full level, in microseconds.
 const PROBE_US_MAX: u64 = 3_000_000;
 
-/// All that is known from outside of the cluster.
+/// The externally observable history of a run, from which the allowed session states are derived.
 pub(crate) struct Oracle {
     plan: Plan,
     now_us: u64,
     phase: Phase,
     counts: Counts,
+    /// The fault classes that were injected, and whether each has had an effect.
     faults: BTreeMap<FaultClass, bool>,
     nodes: Nodes,
     redis: redis::History,
     calls: BTreeMap<CallId, Call>,
     by_session: BTreeMap<SessionId, BTreeSet<CallId>>,
-    /// What the token names that each client holds for a session, and which token is the newest of all.
+    /// The writes that each client's causal token is known to cover, by session and client.
     held: BTreeMap<(SessionId, u16), BTreeSet<CallId>>,
+    /// The writes that the newest causal token of each session is known to cover.
     newest: BTreeMap<SessionId, BTreeSet<CallId>>,
-    /// The last look at each session on each node since the comparison began.
+    /// The latest probe of each session on each node in the comparison phase: its time in microseconds, the
+    /// observed state and the state hash.
     compared: BTreeMap<(SessionId, NodeId), (u64, Shown, u128)>,
 }
 
@@ -83,7 +85,8 @@ impl Oracle {
             Happening::Probed { node, session, shown, state_hash } if self.phase == Phase::Comparison => {
                 self.compared.insert((*session, *node), (at_us, shown.clone(), *state_hash));
             }
-            // One that came back with its old disk, and has now heard that it was removed.
+            // A removed node may return with its old disk and be probed before it learns of its removal. Its
+            // probes no longer count.
             Happening::Node { node, state: NodeState::Removed } => {
                 self.compared.retain(|(_, looked_at), _| looked_at != node);
             }
@@ -92,6 +95,7 @@ impl Oracle {
     }
 
     fn invoked(&mut self, id: CallId, shows: IdName) {
+        // Requests of the liveness phase are not in the plan, and are not tracked.
         let Some(mut planned) = self.plan.operations.get(id.0).copied() else { return };
         let is_of_session = planned.action.is_of_session();
         if !is_of_session {
@@ -126,8 +130,10 @@ impl Oracle {
         }
     }
 
-    /// The answer's token names what the node held: what this call's own token
-    /// named, this write, and all that the node made before and has not lost.
+    /// Updates the modeled causal tokens after a response.
+    ///
+    /// The response's token covers the writes of the request's token, the request's own write and the values
+    /// that it read. It also covers all earlier writes that the node accepted and has not lost.
     fn hands_out_token(&mut self, id: CallId) {
         let Some(call) = self.calls.get(&id) else { return };
         if !call.planned.action.is_of_session() {
@@ -136,7 +142,8 @@ impl Oracle {
         let node = match &call.fate {
             Fate::Acknowledged(node) | Fate::Read(node, Shown::Live(_)) => *node,
             Fate::Unknown if self.plan.level == Level::Full => {
-                // The client may hold another token now, of a node that nobody knows.
+                // The client may now have a token from an unknown node, so assume nothing about what it
+                // covers.
                 let (session, client) = (call.planned.session, call.planned.client);
                 self.held.remove(&(session, client));
                 self.newest.remove(&session);
@@ -156,7 +163,7 @@ impl Oracle {
         let tokens =
             [self.held.entry((session, client)).or_default(), self.newest.entry(session).or_default()];
         for token in tokens {
-            // Clients of the core level join their tokens; those of the library hold the last one.
+            // Core-level clients merge their tokens, but the client library keeps only the latest one.
             if self.plan.level == Level::Full {
                 token.clear();
             }
@@ -164,7 +171,8 @@ impl Oracle {
         }
     }
 
-    /// The call that wrote a value, if it was sent once only.
+    /// Returns the request that wrote `value`, unless its operation was sent twice and the writer is
+    /// ambiguous.
     fn only_writer(&self, value: &str) -> Option<CallId> {
         let operation = operation_of(value.as_bytes())?;
         let is_sent = |again| self.calls.contains_key(&(operation, again));
@@ -175,6 +183,7 @@ impl Oracle {
         self.counts
     }
 
+    /// Returns the fault classes that were injected, and whether each has had an effect.
     pub(crate) fn faults(&self) -> BTreeMap<FaultClass, bool> {
         self.faults.clone()
     }
@@ -191,7 +200,9 @@ impl Oracle {
         self.phase
     }
 
-    /// When a look that is told now was taken at the earliest: at the full level it is a call.
+    /// Returns the earliest time at which a probe that was recorded at `at_us` may have started.
+    ///
+    /// A probe is instantaneous at the core level, but is a request that takes time at the full level.
     pub(crate) fn probed_us_min(&self, at_us: u64) -> u64 {
         match self.plan.level {
             Level::Core => at_us,
@@ -199,39 +210,41 @@ impl Oracle {
         }
     }
 
-    /// A planned call; none of the liveness phase.
+    /// Returns the request with this ID. Requests of the liveness phase are not tracked.
     pub(crate) fn call(&self, id: CallId) -> Option<&Call> {
         self.calls.get(&id)
     }
 
-    /// All calls on a session so far.
+    /// Returns all requests that have been sent for a session so far.
     pub(crate) fn calls(&self, session: SessionId) -> impl Iterator<Item = &Call> + Clone {
         let ids = self.by_session.get(&session).into_iter().flatten();
         ids.filter_map(|id| self.calls.get(id))
     }
 
-    /// The calls on a session that may have changed it.
+    /// Returns the requests that may have changed a session: all of its writes that were not rejected.
     pub(crate) fn effects(&self, session: SessionId) -> impl Iterator<Item = &Call> + Clone {
         self.calls(session).filter(|call| call.may_have_effect())
     }
 
-    /// False for the sessions of the liveness phase, of which nobody knows what is done to them.
+    /// Returns whether a session is part of the plan. Sessions of the liveness phase are not, so the oracle
+    /// does not know their writes.
     pub(crate) fn is_planned(&self, session: SessionId) -> bool {
         session.0 < self.plan.shape.sessions
     }
 
-    /// Sessions that were ever named in a call.
+    /// Returns every session that a tracked request has targeted.
     pub(crate) fn sessions(&self) -> impl Iterator<Item = SessionId> + '_ {
         self.by_session.keys().copied()
     }
 
-    /// The last look at each replica of each session since the comparison began.
+    /// Returns the latest probe of each session on each node in the comparison phase, as `(session, node,
+    /// at_us, observed, state_hash)`.
     pub(crate) fn compared(&self) -> impl Iterator<Item = (SessionId, NodeId, u64, &Shown, u128)> {
         let looks = self.compared.iter();
         looks.map(|((session, node), (at_us, shown, hash))| (*session, *node, *at_us, shown, *hash))
     }
 
-    /// What a call's answer says of its session, and by which node if that is known.
+    /// Returns the session state that a request's response reveals, and the responding node if it is known.
     pub(crate) fn shown_by<'a>(&self, call: &'a Call) -> Option<(Option<NodeId>, &'a Shown)> {
         const ABSENT: &Shown = &Shown::Absent;
         const REVOKED: &Shown = &Shown::Revoked;

@@ -1,20 +1,21 @@
-//! What happened to one node.
+//! The history of one node: its restarts, pauses, data losses, and disk and clock faults.
 
 use std::collections::BTreeMap;
 
 use crate::record::NodeState;
 
-/// Something that may have cost a node a part of its data.
+/// The data that a node may have lost in one incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Setback {
-    /// What was not synced, or could no longer be.
+    /// The writes that were not yet synced, or that the failed disk could no longer sync.
     Unsynced,
-    /// Some record, all records, or nobody will ask this disk again.
+    /// Any write. The node lost one record or its whole disk, or its disk will never be read again.
     Any,
-    /// What came after this time.
+    /// The writes that were not on the disk at this backup time, in microseconds.
     Since(u64),
 }
 
+/// An interval of simulated time. It has no end while `until_us` is `None`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
     pub(super) from_us: u64,
@@ -26,12 +27,13 @@ impl Span {
         self.until_us.unwrap_or(u64::MAX).min(until_us).saturating_sub(self.from_us.max(from_us))
     }
 
+    /// Returns whether this span overlaps the given interval, after extending the span's end by `margin_us`.
     pub(super) fn touches(self, from_us: u64, until_us: u64, margin_us: u64) -> bool {
         self.from_us <= until_us && self.until_us.is_none_or(|end_us| end_us + margin_us >= from_us)
     }
 }
 
-/// One node's history.
+/// The state changes and faults of one node. All times are in microseconds since the start of the run.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Node {
     pub(super) region: Option<usize>,
@@ -40,12 +42,14 @@ pub(super) struct Node {
     pub(super) starts: Vec<u64>,
     pub(super) setbacks: Vec<(u64, Setback)>,
     pub(super) pauses: Vec<Span>,
+    /// The periods in which the disk was slow, each with the added latency in microseconds.
     pub(super) slow: Vec<(Span, u64)>,
-    /// While its disk takes nothing: until it starts again.
+    /// The periods in which the disk rejected writes. Each lasts until the node restarts.
     pub(super) bad_disk: Vec<Span>,
+    /// The period of each clock fault, by the fault's index in the plan.
     pub(super) clock_faults: BTreeMap<usize, Span>,
     pub(super) removed_us: Option<u64>,
-    /// When it said that every replica holds what it had.
+    /// The times at which the node reported that every replica has its data.
     pub(super) handed_over_us: Vec<u64>,
 }
 
@@ -72,14 +76,17 @@ impl Node {
             }
         }
         if state == NodeState::Up {
-            // If it was removed, it has been let in again: as a new one, or I15 says that it must not.
+            // A removed node that is up again has rejoined as a new member. I15 checks that it was allowed
+            // to.
             self.removed_us = None;
         }
         self.state = Some(state);
     }
 
-    /// Whether there was time enough to sync: a paused node syncs nothing, a slow disk
-    /// takes longer, a bad one takes nothing.
+    /// Returns whether a write that was applied at `applied_us` must have been synced by `at_us`.
+    ///
+    /// A healthy node syncs within `window_us`. Pauses and a slow disk extend that window, and a failed disk
+    /// never syncs.
     pub(super) fn is_synced(&self, made_us: u64, at_us: u64, window_us: u64) -> bool {
         if self.bad_disk.iter().any(|span| span.touches(made_us, made_us, 0)) {
             return false;

@@ -1,4 +1,5 @@
-//! What happened to each node: what its disk may have lost, and how far its clock may be off.
+//! Tracks the faults of all nodes and the network, to determine which writes a node may have lost and whether
+//! its clock may be wrong.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,39 +7,40 @@ use super::node_history::{Node, Setback, Span};
 use crate::plan::{Fault, FaultClass, Level, NodeId, Plan};
 use crate::record::{Happening, LostDisk, NodeState, Phase};
 
-/// Allowed on top of the sync interval until a write is on the disk of a healthy node.
+/// The time that a healthy node may need to persist a write, in addition to the sync interval.
 const SYNC_SLACK_US: u64 = 250_000;
 
-/// How long after a start, and after the end of what disturbed the network, links may still be missing.
+/// How long links may take to reconnect after a node starts or a network fault ends.
 const RELINK_US: u64 = 10_000_000;
 
-/// How long after a clock fault's end a node's clock may still be off.
+/// How long a node's clock may remain wrong after a clock fault ends.
 const SETTLE_US: u64 = 10_000_000;
 
-/// How a node came by a write.
+/// How a node stored a write, which determines when the write must have reached its disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Custody {
-    /// It said that the write is on its disk.
+    /// The node acknowledged the write as synced to disk.
     Synced,
-    /// It is in its log.
+    /// The write is in the node's log, and reaches the disk with the next sync.
     Logged,
-    /// Perhaps with a whole record from a peer, which is on the disk once it is checkpointed.
+    /// The write may have arrived as part of a whole record from a peer, which reaches the disk only with the
+    /// next checkpoint.
     Taken,
 }
 
-/// All nodes and the network between them.
+/// The history of every node and of the network between the nodes.
 #[derive(Debug)]
 pub(crate) struct Nodes {
     plan: Plan,
     nodes: BTreeMap<NodeId, Node>,
     network_faults: BTreeSet<usize>,
     calm_since_us: u64,
-    /// When a fault of the network ended last.
+    /// The time at which a network fault last ended.
     healed_us: Option<u64>,
-    /// When each fault acted that can disturb the links within a region, by its number.
+    /// The period of each fault that can disrupt links within a region, by the fault's index in the plan.
     local_network_faults: BTreeMap<usize, Span>,
     is_layout_changed: bool,
-    /// When the copies of disks were made, by the number of the fault.
+    /// The time at which each disk backup was taken, by the fault's index in the plan.
     backups_us: BTreeMap<usize, u64>,
 }
 
@@ -112,7 +114,8 @@ impl Nodes {
             Fault::BackupRestored { .. } | Fault::OldSnapshot { .. } => {
                 self.backups_us.insert(number, at_us);
             }
-            // A fenced node keeps its disk, but nobody reads it any more.
+            // The data on these disks no longer counts as durable. A fenced node keeps its disk, but nothing
+            // reads it again.
             Fault::ClonedDisk { node }
             | Fault::WipedNode { node }
             | Fault::ReplaceNode { node }
@@ -136,7 +139,7 @@ impl Nodes {
                 self.calm_since_us = at_us;
             }
         }
-        // At the core level a clock that has drifted away stays off until the heal.
+        // At the core level, a clock keeps its accumulated drift until the heal phase.
         let is_set_right = class != FaultClass::ClockDrift || self.plan.level == Level::Full;
         for node in self.nodes.values_mut() {
             if is_set_right && let Some(span) = node.clock_faults.get_mut(&number) {
@@ -152,74 +155,75 @@ impl Nodes {
         }
     }
 
-    /// All clocks are right from now on.
+    /// Ends all clock faults that are still active at `at_us`.
     fn sets_clocks(&mut self, at_us: u64) {
         let spans = self.nodes.values_mut().flat_map(|node| node.clock_faults.values_mut());
         spans.filter(|span| span.until_us.is_none()).for_each(|span| span.until_us = Some(at_us));
     }
 
-    /// The region of a node; none of those that faults added.
+    /// Returns the index of a node's region, or `None` for a node that a fault added.
     pub(crate) fn region(&self, node: NodeId) -> Option<usize> {
         self.nodes.get(&node)?.region
     }
 
-    /// All nodes that are of a region, or may be.
+    /// Returns the nodes that may belong to a region. This includes all nodes that faults added, because
+    /// their region is unknown.
     pub(crate) fn of_region(&self, region: usize) -> impl Iterator<Item = NodeId> + '_ {
         let may_be = move |node: &Node| node.region.is_none_or(|of| of == region);
         self.nodes.iter().filter(move |(_, node)| may_be(node)).map(|(id, _)| *id)
     }
 
-    /// True while it runs, ready or not.
+    /// Returns whether a node is running, whether or not it is ready.
     pub(crate) fn runs(&self, node: NodeId) -> bool {
         let state = self.nodes.get(&node).and_then(|node| node.state);
         matches!(state, Some(NodeState::Up | NodeState::Unready))
     }
 
-    /// When the cluster removed it.
+    /// Returns the time at which a node was removed from the cluster, unless it has rejoined since.
     pub(crate) fn removed_us(&self, node: NodeId) -> Option<u64> {
         self.nodes.get(&node)?.removed_us
     }
 
-    /// When it said that every replica holds what it had.
+    /// Returns the times at which a node reported that every replica has its data.
     pub(crate) fn handed_over_us(&self, node: NodeId) -> &[u64] {
         self.nodes.get(&node).map(|node| &*node.handed_over_us).unwrap_or_default()
     }
 
-    /// True if it started anew within these times.
+    /// Returns how many times a node started between `from_us` and `until_us`.
     pub(crate) fn restarts(&self, node: NodeId, from_us: u64, until_us: u64) -> usize {
         let starts = self.nodes.get(&node).map(|node| &*node.starts).unwrap_or_default();
         starts.iter().filter(|at_us| (from_us..=until_us).contains(*at_us)).count()
     }
 
-    /// Restarts of the node that started most often within these times.
+    /// Returns the highest number of times that any one node started between `from_us` and `until_us`.
     pub(crate) fn restarts_of_any(&self, from_us: u64, until_us: u64) -> usize {
         self.nodes.keys().map(|node| self.restarts(*node, from_us, until_us)).max().unwrap_or_default()
     }
 
-    /// True once nodes have come or gone, so that a partition may have moved.
+    /// Returns whether a fault has changed the membership, so that partitions may have moved between nodes.
     pub(crate) fn is_layout_changed(&self) -> bool {
         self.is_layout_changed
     }
 
-    /// For how long no link has been disturbed.
+    /// Returns how long the network has been free of faults at `at_us`, or 0 during a network fault.
     pub(crate) fn calm_us(&self, at_us: u64) -> u64 {
         if self.network_faults.is_empty() { at_us.saturating_sub(self.calm_since_us) } else { 0 }
     }
 
-    /// Whether nothing disturbs the network, and has not since a while before this time, but whole regions
-    /// that are cut off now.
+    /// Returns whether every active network fault isolates a whole region, and links had time to reconnect
+    /// from earlier faults before `from_us`.
     pub(crate) fn is_cut_by_region_alone(&self, from_us: u64) -> bool {
         let class = |number: &usize| self.plan.faults.get(*number).map(|planned| planned.fault.class());
         self.healed_us.is_none_or(|healed_us| healed_us + RELINK_US < from_us)
             && self.network_faults.iter().all(|number| class(number) == Some(FaultClass::RegionCut))
     }
 
-    /// Whether no fault has disturbed the links within any region between these times.
+    /// Returns whether the links within every region were free of faults between `from_us` and `until_us`.
     pub(crate) fn are_regions_connected(&self, from_us: u64, until_us: u64) -> bool {
         !self.local_network_faults.values().any(|span| span.touches(from_us, until_us, 0))
     }
 
-    /// Whether a node's disk was slow or refused writes between these times.
+    /// Returns whether a node's disk was slow or rejected writes between `from_us` and `until_us`.
     pub(crate) fn has_disk_trouble(&self, node: NodeId, from_us: u64, until_us: u64) -> bool {
         self.nodes.get(&node).is_some_and(|node| {
             let mut spans = node.bad_disk.iter().chain(node.slow.iter().map(|(span, _)| span));
@@ -227,18 +231,19 @@ impl Nodes {
         })
     }
 
-    /// Whether a node has run without a pause from this time until now.
+    /// Returns whether a node has been running since `from_us`, without a restart or pause.
     pub(crate) fn has_run_since(&self, node: NodeId, from_us: u64) -> bool {
         let was_paused = |node: &Node| node.pauses.iter().any(|span| span.touches(from_us, u64::MAX, 0));
         self.runs(node) && self.up_since_us(node) <= from_us && !self.nodes.get(&node).is_some_and(was_paused)
     }
 
-    /// Whether no link is disturbed by a fault.
+    /// Returns whether no network fault is currently active.
     pub(crate) fn is_network_whole(&self) -> bool {
         self.network_faults.is_empty()
     }
 
-    /// The nodes that have run for a while and answer at once whoever reaches them between these times.
+    /// Returns the nodes that must respond promptly between `from_us` and `until_us`. These nodes are ready,
+    /// and had no recent restart, pause, disk fault or clock fault.
     pub(crate) fn answering(&self, from_us: u64, until_us: u64) -> impl Iterator<Item = NodeId> + '_ {
         let answers = move |(id, node): &(&NodeId, &Node)| {
             let runs = node.state == Some(NodeState::Up)
@@ -251,30 +256,32 @@ impl Nodes {
         self.nodes.iter().filter(answers).map(|(id, _)| *id)
     }
 
-    /// Since when it has been running.
+    /// Returns the time at which a node last started.
     pub(crate) fn up_since_us(&self, node: NodeId) -> u64 {
         self.nodes.get(&node).map_or(0, |node| node.up_since_us)
     }
 
-    /// How many nodes run with clocks that nothing has moved, and how many nodes there are.
+    /// Returns the number of running nodes with a healthy clock at `at_us`, and the total number of nodes.
     pub(crate) fn sound_clocks(&self, at_us: u64) -> (usize, usize) {
         let is_sound = |id: &&NodeId| self.runs(**id) && !self.has_clock_trouble(**id, at_us, at_us);
         (self.nodes.keys().filter(is_sound).count(), self.nodes.len())
     }
 
-    /// True if a fault may have had a hand in its clock within these times.
+    /// Returns whether a fault may have affected a node's clock between `from_us` and `until_us`.
     pub(crate) fn has_clock_trouble(&self, node: NodeId, from_us: u64, until_us: u64) -> bool {
         let touches = |span: &Span| span.touches(from_us, until_us, SETTLE_US);
         self.nodes.get(&node).is_some_and(|node| node.clock_faults.values().any(touches))
     }
 
-    /// True if a fault may have had a hand in any clock before this time.
+    /// Returns whether a fault may have affected any node's clock up to `until_us`.
     pub(crate) fn has_any_clock_trouble(&self, until_us: u64) -> bool {
         self.nodes.keys().any(|node| self.has_clock_trouble(*node, 0, until_us))
     }
 
-    /// The step that a fault gives a node's clock at this time, and since when, in
-    /// milliseconds and microseconds.
+    /// Returns the clock step that is active on a node at `at_us`: its size in milliseconds and its start
+    /// time in microseconds.
+    ///
+    /// Returns `None` if the node has had any other clock fault, because the total offset is then unknown.
     pub(crate) fn clock_step(&self, node: NodeId, at_us: u64) -> Option<(i64, u64)> {
         let faults = &self.nodes.get(&node)?.clock_faults;
         let (number, span) = faults.iter().rfind(|(_, span)| span.touches(at_us, at_us, 0))?;
@@ -284,8 +291,8 @@ impl Nodes {
         }
     }
 
-    /// Whether a node still has what it made, or took, between `from_us` and
-    /// `made_us` when it is looked at `until_us`.
+    /// Returns whether a node must still have a write at `until_us`, given that it applied the write between
+    /// `from_us` and `applied_us`.
     pub(crate) fn keeps(
         &self,
         node: NodeId,
@@ -299,6 +306,8 @@ impl Nodes {
             Custody::Logged => node.is_synced(made_us, at_us, self.sync_us()),
             Custody::Taken => node.is_synced(made_us, at_us, self.sync_us() + self.checkpoint_us()),
         };
+        // Start at `from_us`, because the node may have applied the write and then lost it before the
+        // response was recorded.
         let mut meanwhile = node.setbacks.iter().filter(|(at_us, _)| (from_us..=until_us).contains(at_us));
         meanwhile.all(|(at_us, setback)| match setback {
             Setback::Unsynced => is_on_disk(*at_us),
@@ -307,12 +316,12 @@ impl Nodes {
         })
     }
 
-    /// The longest that a healthy node takes until what is only in memory is checkpointed.
+    /// Returns the maximum time that a healthy node takes to checkpoint a record that is only in memory.
     fn checkpoint_us(&self) -> u64 {
         2_000_000 + 2_000 * self.plan.shape.checkpoint_interval_ms
     }
 
-    /// The longest that a healthy node takes until a write is on its disk.
+    /// Returns the maximum time that a healthy node takes to sync a write to disk.
     pub(crate) fn sync_us(&self) -> u64 {
         let shape = &self.plan.shape;
         1_000 * shape.sync_interval_ms + 4 * shape.sync_us.us_max + SYNC_SLACK_US

@@ -1,13 +1,14 @@
-//! Which write is known to have come before which.
+//! The known causal order between writes.
 
 use std::collections::BTreeSet;
 
 use super::{Call, CallId, Oracle};
 
 impl Oracle {
-    /// True if it is certain that `later` was made at a replica that held the effect of `earlier`.
+    /// Returns whether `later` is known to have been applied on a replica that already had `earlier`.
     fn has_seen(&self, later: &Call, earlier: &Call) -> bool {
-        // A second sending that is recognised has no effect of its own, so it has seen no more than the first.
+        // A retry may be deduplicated and have no effect of its own, so it proves no more than the first
+        // request does.
         if later.id.1 {
             return false;
         }
@@ -22,8 +23,10 @@ impl Oracle {
             && self.nodes().keeps(node, earlier.custody(), (earlier.invoked_us, earlier_us), later_us)
     }
 
-    /// True if every effect that the operation of `earlier` may have had was seen by one of `required`
-    /// that is `rival`: then `earlier` holds no more where those are held.
+    /// Returns whether `earlier` is overwritten on every replica that has all `required` writes.
+    ///
+    /// That is the case if each request of its operation that may have taken effect was seen by a required
+    /// write that matches `conflicts`.
     pub(super) fn is_superseded(
         &self,
         earlier: &Call,
@@ -36,11 +39,12 @@ impl Oracle {
             effects.iter().filter_map(|id| self.call(*id)).filter(|call| call.may_have_effect());
         let later = required.iter().filter(|id| id.0 != operation).filter_map(|id| self.call(*id));
         let later: Vec<&Call> = later.filter(|call| rival(call)).collect();
-        // Different effects may have been seen by different rivals.
+        // The first request and its retry may have been seen by different conflicting writes.
         effects.all(|effect| later.iter().any(|later| self.has_seen(later, effect)))
     }
 
-    /// True unless it is certain that the operation of `rival` was over before `earlier` was sent.
+    /// Returns whether `other` may have been applied after `earlier`. It may, unless it belongs to the same
+    /// operation or was applied before `earlier` was first sent.
     pub(super) fn may_follow(&self, rival: &Call, earlier: &Call) -> bool {
         rival.id.0 != earlier.id.0 && !rival.ended_before(self.first_sent_us(earlier))
     }

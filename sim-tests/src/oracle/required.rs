@@ -1,4 +1,4 @@
-//! Which writes a look must show.
+//! Determines which writes a read or probe must reflect.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,8 @@ use super::{Call, CallId, Custody, Oracle};
 use crate::plan::{Consistency, NodeId, SessionId};
 
 impl Oracle {
-    /// The writes that a node itself made before `from_us` and has not lost until `until_us`.
+    /// Returns the writes to a session that `node` itself applied before `from_us`, and must still have at
+    /// `until_us`.
     pub(crate) fn made_at(
         &self,
         session: SessionId,
@@ -24,16 +25,16 @@ impl Oracle {
         self.effects(session).filter(is_kept).map(|call| call.id).collect()
     }
 
-    /// The acknowledged writes that all replicas must show in the end.
+    /// Returns the acknowledged writes to a session that every replica must have at the end of the run.
     pub(crate) fn survivors(&self, session: SessionId) -> BTreeSet<CallId> {
         self.effects(session).filter(|call| self.must_survive(call)).map(|call| call.id).collect()
     }
 
-    /// Whether an acknowledged write must be there in the end.
+    /// Returns whether a write was acknowledged and must have survived all faults so far.
     ///
-    /// `Synced` promises the disk of the node that answers, `Buffered` the same
-    /// after the sync interval, and a quorum that so many replicas have the
-    /// write: in the log, or as a part of a record that is checkpointed later.
+    /// A `Synced` write is on the coordinator's disk when it is acknowledged, and a `Buffered` write is there
+    /// after the sync interval. A quorum write has also reached a quorum of replicas, either in their logs or
+    /// as part of a record that is checkpointed later.
     pub(crate) fn must_survive(&self, call: &Call) -> bool {
         let Some((coordinator, _)) = call.acknowledged() else { return false };
         if self.keeps_for_good(call, coordinator, call.custody()) || self.is_handed_over(call, coordinator) {
@@ -45,6 +46,8 @@ impl Oracle {
             Consistency::LocalQuorum => self.nodes().region(coordinator) == Some(*region),
             Consistency::EachQuorum | Consistency::All => true,
         });
+        // The oracle does not know which replicas confirmed the write. It must survive if fewer nodes may
+        // have lost it than must have had it.
         regions.any(|region| {
             let losers = self
                 .nodes()
@@ -54,14 +57,17 @@ impl Oracle {
         })
     }
 
-    /// Whether the node that made a write has handed it over, and a replica has kept it since.
+    /// Returns whether the coordinator handed a write over while draining, and some replica must have kept
+    /// the write since.
     ///
-    /// A node says that all it had is elsewhere once every replica of every region holds it.
+    /// A node reports a completed handover only once every replica in every region has all of its data.
     fn is_handed_over(&self, call: &Call, coordinator: NodeId) -> bool {
         let Some(made_us) = call.answered_us else { return false };
         let nodes = self.nodes();
         let mut handed_over_us = nodes.handed_over_us(coordinator).iter().copied();
         handed_over_us.any(|at_us| {
+            // The handover is itself recorded as a data loss at `at_us`, so check up to just before that
+            // time.
             let had = made_us < at_us
                 && nodes.keeps(coordinator, call.custody(), (call.invoked_us, made_us), at_us - 1);
             let keeps = |node| nodes.keeps(node, Custody::Taken, (at_us, at_us), self.now_us);
@@ -74,13 +80,15 @@ impl Oracle {
         })
     }
 
+    /// Returns whether `node` is running, and cannot have lost the write if it ever had it.
     fn keeps_for_good(&self, call: &Call, node: NodeId, custody: Custody) -> bool {
         let Some(made_us) = call.answered_us else { return false };
         let kept = self.nodes().keeps(node, custody, (call.invoked_us, made_us), self.now_us);
         kept && self.nodes().runs(node)
     }
 
-    /// How many replicas of a region have a write that was acknowledged at a level.
+    /// Returns the minimum number of a region's replicas that have a write once it is acknowledged at
+    /// `level`.
     fn holders_min(&self, region: usize, level: Consistency) -> usize {
         let replicas = self.replicas(region);
         match level {
@@ -96,8 +104,10 @@ impl Oracle {
         usize::from(nodes).min(shape.replicas_per_region as usize)
     }
 
-    /// The writes that a read of a majority must show: those acknowledged by a
-    /// majority of the same region before, if no replica there has lost any since.
+    /// Returns the writes that a quorum read on `node` must see.
+    ///
+    /// These are the writes that were acknowledged before the read by a quorum that overlaps the read's
+    /// quorum. A write is excluded if any node in the overlapping region may have lost it since.
     pub(crate) fn seen_by_quorum(&self, read: &Call, node: NodeId) -> BTreeSet<CallId> {
         let mut seen = BTreeSet::new();
         let Some(region) = self.nodes().region(node) else { return seen };
@@ -111,7 +121,7 @@ impl Oracle {
                 (Consistency::LocalQuorum, Consistency::LocalQuorum) => {
                     self.nodes().region(coordinator).filter(|of| *of == region)
                 }
-                // A read of all replicas meets every quorum.
+                // A read of all replicas overlaps the write's quorum, whichever region that quorum is in.
                 (Consistency::LocalQuorum, _) => self.nodes().region(coordinator),
                 _ => Some(region),
             };

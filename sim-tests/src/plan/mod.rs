@@ -1,9 +1,8 @@
-//! What a run will do: everything that a seed decides before it starts.
+//! The plan of a run: everything that the seed determines before the run starts.
 //!
-//! A plan is data. It holds every operation and every fault with its time, so
-//! that it can be printed, stored, shrunk by leaving parts out, and run at either
-//! level. What the run itself still draws (latencies, losses) comes from
-//! generators seeded by the plan.
+//! A plan is plain data that lists every operation and fault with its time. It can be printed, stored, shrunk
+//! by removing parts, and run at either level. Random choices during the run, such as latencies and message
+//! loss, come from generators that the plan seeds.
 
 mod draw;
 mod fault;
@@ -21,23 +20,24 @@ pub use shape::{Latency, NodeId, RegionShape, SessionId, Shape};
 
 use serde::{Deserialize, Serialize};
 
-/// Grows whenever a seed would draw another plan. A
-/// replay line names it, so that a seed of another version is refused rather
-/// than silently replayed as something else.
+/// The version of the plan generator, which increases whenever a seed would generate a different plan.
+///
+/// Replay commands include this version, so a seed from another version is rejected instead of silently
+/// replaying a different run.
 pub const PLAN_VERSION: u32 = 4;
 
-/// How much of the product takes part.
+/// The simulation level, which selects how much of the product runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Level {
-    /// The pure cores on a discrete-event network: thousands of seeds a minute.
+    /// Runs only the core logic on a discrete-event network, at thousands of seeds per minute.
     Core,
-    /// The whole node and the client library on turmoil.
+    /// Runs whole nodes and the client library on turmoil.
     Full,
 }
 
 impl Level {
-    /// Its name, as the command line takes it.
+    /// Returns the level's name as it is written on the command line.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -47,32 +47,34 @@ impl Level {
     }
 }
 
-/// One run.
+/// The cluster, workload and faults of one simulated run.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
-    /// [`PLAN_VERSION`] when it was drawn.
+    /// The [`PLAN_VERSION`] that generated this plan.
     pub version: u32,
-    /// Seeds every generator of the run.
+    /// The seed for all random number generators of the run.
     pub seed: u64,
-    /// Which level runs it.
+    /// The simulation level at which the plan runs.
     pub level: Level,
-    /// The scenario it was made by, if it was not drawn freely.
+    /// The name of the scenario that produced this plan, or `None` for a random plan.
     pub scenario: Option<String>,
-    /// The cluster.
+    /// The initial cluster and its settings.
     pub shape: Shape,
-    /// How long operations and faults go on, in milliseconds from when the cluster is up.
+    /// The duration of the chaos phase in milliseconds, counted from when the cluster is up.
     pub chaos_ms: u64,
-    /// How long after the heal all replicas may take to be equal (`B`), in milliseconds.
+    /// The time limit for all replicas to converge after the faults end, in milliseconds.
     pub converge_ms_max: u64,
-    /// By time.
+    /// The client operations, sorted by start time.
     pub operations: Vec<PlannedOperation>,
-    /// By time.
+    /// The faults to inject, sorted by start time.
     pub faults: Vec<PlannedFault>,
 }
 
 impl Plan {
-    /// A node's `node.zone`. Only plans that lose a zone have zones, so that the others test clusters without them.
+    /// Returns a node's `node.zone` setting, or an empty string if it has no zone.
+    ///
+    /// Only plans with a zone loss assign zones, so that all other plans test clusters without zones.
     #[must_use]
     pub fn zone_name(&self, node: NodeId) -> String {
         let has_zones = self.faults.iter().any(|planned| planned.fault.class() == FaultClass::ZoneLoss);
@@ -82,7 +84,7 @@ impl Plan {
             .map_or_else(String::new, |(_, zone)| format!("zone-{zone}"))
     }
 
-    /// Every fault class that the plan tries.
+    /// Returns the class of each planned fault.
     pub fn classes(&self) -> impl Iterator<Item = FaultClass> {
         self.faults.iter().map(|planned| planned.fault.class())
     }

@@ -1,175 +1,181 @@
-//! What clients do.
+//! The operations that simulated clients perform.
 
 use serde::{Deserialize, Serialize};
 
 use super::SessionId;
 
-/// How many replicas take part before the answer; the product's levels, in a form that plans can store.
+/// The consistency level of a request: how many replicas take part before the response. This is a
+/// serializable copy of the product's levels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Consistency {
-    /// One replica of the region.
+    /// One replica in the local region.
     LocalOne,
-    /// A majority of the region's replicas.
+    /// A majority of the replicas in the local region.
     LocalQuorum,
-    /// A majority in each region. Writes only.
+    /// A majority of the replicas in each region. This level applies only to writes.
     EachQuorum,
-    /// Every replica.
+    /// Every replica in every region.
     All,
 }
 
-/// When a write counts as kept.
+/// Whether a write is synced to disk before or after the response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Durability {
-    /// Synced within `sync_interval_ms`.
+    /// The write is synced after the response, within `sync_interval_ms`.
     Buffered,
-    /// Synced before the answer.
+    /// The write is synced before the response.
     Synced,
 }
 
-/// The causal token that a call shows.
+/// Selects the causal token that a request presents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Token {
-    /// None.
+    /// The request presents no token.
     None,
-    /// The newest that this client holds for the session.
+    /// The newest token that the sending client has received for the session.
     Own,
-    /// The newest that any client holds for the session.
+    /// The newest token that any client has received for the session.
     Newest,
-    /// One that names writes that no node has made.
+    /// A forged token, which refers to writes that no node has accepted.
     Forged,
 }
 
-/// The id that a call shows, of those that clients were given for the session.
+/// Selects the session ID that a request presents, among the IDs that clients have received for the session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Shows {
-    /// The newest that was not refused yet as replaced.
+    /// The newest ID that has not yet been rejected as rotated.
     #[default]
     Newest,
-    /// The one that came before that; the same if there is but one.
+    /// The ID before the newest one, or the newest ID if the session has had only one.
     Before,
-    /// The one that the session was created with.
+    /// The ID that the session was created with.
     First,
 }
 
-/// What is done to a session. Every written value is unique in the run: the
-/// operation's index tells which write a reader sees.
+/// The action that an operation performs on a session.
+///
+/// Every written value contains the operation's index, so a value identifies the write that produced it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// Creates it.
+    /// Creates the session.
     Create,
     /// Writes attribute `a{field}`.
     Set {
-        /// Which.
+        /// The number in the attribute's name.
         field: u8,
     },
     /// Removes attribute `a{field}`.
     Remove {
-        /// Which.
+        /// The number in the attribute's name.
         field: u8,
     },
     /// Adds to counter `n`.
     Add {
-        /// How much.
+        /// The amount to add, which may be negative.
         amount: i32,
     },
     /// Adds member `m{member}` to set `s`.
     AddMember {
-        /// Which.
+        /// The number in the member's name.
         member: u8,
     },
     /// Removes member `m{member}` from set `s`.
     RemoveMember {
-        /// Which.
+        /// The number in the member's name.
         member: u8,
     },
-    /// Binds principal `p{principal}`.
+    /// Logs principal `p{principal}` in to the session.
     Login {
-        /// Which.
+        /// The number in the principal's name.
         principal: u8,
     },
-    /// Logs principal `p{principal}` out everywhere; the operation's session has no part in it.
+    /// Performs a global logout of principal `p{principal}`. The operation's session is ignored.
     LogOutEverywhere {
-        /// Which.
+        /// The number in the principal's name.
         principal: u8,
     },
-    /// Ends all sessions of the namespace; the operation's session has no part in it.
+    /// Performs a namespace logout, which ends all sessions. The operation's session is ignored.
     EndNamespace,
-    /// Moves the idle deadline.
+    /// Extends the session's idle deadline.
     Touch,
-    /// Gives it another id.
+    /// Replaces the session's ID with a new one.
     Rotate {
-        /// For how long the id shown is still accepted, in milliseconds; 0: it is dead at once.
+        /// The grace period during which the old ID is still accepted, in milliseconds. With 0, it is
+        /// rejected immediately.
         grace_ms: u32,
     },
-    /// Ends it.
+    /// Revokes the session.
     Revoke,
-    /// Reads it.
+    /// Reads the session.
     Read,
 }
 
-/// One call of one client. A client has one call under way at most: a call that
-/// is due earlier waits, as a user's browser would.
+/// A request that the plan schedules for one client.
+///
+/// A client has at most one request in flight. Its next request waits for the previous one to complete, as in
+/// a user's browser.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlannedOperation {
-    /// When, in milliseconds from the start of chaos.
+    /// The scheduled start time, in milliseconds from the start of the chaos phase.
     pub at_ms: u64,
-    /// By which client.
+    /// The index of the client that sends the request.
     pub client: u16,
-    /// On which session. Skipped if the session's creation is not known to have worked.
+    /// The target session. The operation is skipped unless the session is known to have been created.
     pub session: SessionId,
-    /// What.
+    /// The action to perform.
     pub action: Action,
-    /// `EachQuorum` on a read means `All`.
+    /// The request's consistency level. For a read, `EachQuorum` is treated as `All`.
     pub consistency: Consistency,
-    /// For writes.
+    /// The durability of a write. Reads ignore it.
     pub durability: Durability,
-    /// What the call must see at least.
+    /// The causal token to present, which determines the writes that the request must see.
     pub token: Token,
-    /// Which id it shows; for a creation, and for what is of no session, without meaning.
+    /// The session ID to present. It is ignored for creates, global logouts and namespace logouts.
     #[serde(default)]
     pub shows: Shows,
-    /// Send it a second time with the same idempotency key, whatever the first answer was.
+    /// Whether the client sends the request a second time with the same idempotency key, regardless of the
+    /// first result.
     pub repeated: bool,
-    /// How long the client waits for the answer, in milliseconds.
+    /// How long the client waits for the response, in milliseconds.
     pub timeout_ms: u64,
 }
 
 impl Action {
-    /// Whether it changes the session.
+    /// Returns whether the action is a write, which is true of every action except `Read`.
     #[must_use]
     pub fn is_write(self) -> bool {
         self != Self::Read
     }
 
-    /// Whether the operation's session has a part in it.
+    /// Returns whether the action applies to the operation's session. Global and namespace logouts do not.
     #[must_use]
     pub fn is_of_session(self) -> bool {
         !matches!(self, Self::LogOutEverywhere { .. } | Self::EndNamespace)
     }
 
-    /// Whether it finds its session by an id that it shows.
+    /// Returns whether the action looks up an existing session by presenting one of its IDs.
     #[must_use]
     pub fn shows_id(self) -> bool {
         self != Self::Create && self.is_of_session()
     }
 }
 
-/// The attribute that each session is created with, which nobody changes later.
+/// The name of the attribute that every session is created with. No later operation changes it.
 pub const BORN: &str = "born";
 
-/// The value that operation number `operation` writes.
+/// Returns the unique value that the operation with this plan index writes.
 #[must_use]
 pub fn value_of(operation: usize) -> String {
     format!("v{operation}")
 }
 
-/// The operation that writes a value.
+/// Returns the plan index of the operation that wrote `value`, or `None` if the value has another format.
 #[must_use]
 pub fn operation_of(value: &[u8]) -> Option<usize> {
     std::str::from_utf8(value).ok()?.strip_prefix('v')?.parse().ok()

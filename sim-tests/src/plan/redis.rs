@@ -1,19 +1,19 @@
 //! The workload of Redis clients.
 
-/// What a key stores, which decides the commands that it gets.
+/// The kind of data that a key stores, which determines the commands that clients send to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Family {
     /// A string that is overwritten, deleted and reused.
     Text,
-    /// A hash.
+    /// A hash whose fields are written and removed individually.
     Hash,
-    /// A set.
+    /// A set whose members are added and removed individually.
     Set,
     /// A counter that is never deleted.
     Counter,
     /// A lock with a TTL.
     Lock,
-    /// Two keys that every transfer overwrites together with its own ID.
+    /// Two keys that each transfer atomically overwrites with its request ID.
     Pair,
     /// An Express session: the logout rule is `never`.
     ExpressSession,
@@ -21,18 +21,19 @@ pub enum Family {
     PhpSession,
 }
 
-/// A key.
+/// Identifies a key in the Redis workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Key {
-    /// What it stores.
+    /// The kind of data that the key stores.
     pub family: Family,
-    /// The only region that writes it; none if all regions do.
+    /// The index of the only region that writes the key, or `None` if any region may write it.
     pub home: Option<usize>,
-    /// Distinguishes the keys of a family.
+    /// A number that distinguishes keys of the same kind.
     pub number: u64,
 }
 
-/// The fields of a hash and the members of a set are numbered below this.
+/// The number of distinct fields in a hash or members in a set. Each is called a slot, and slots are numbered
+/// from 0.
 pub const SLOTS: u8 = 3;
 
 /// A command, transaction or script on one [`Key`]. A request that stores a value stores its own ID.
@@ -44,52 +45,53 @@ pub enum Command {
     Set(Option<u64>),
     /// `SET NX`, with a TTL in milliseconds if one is given.
     SetIfAbsent(Option<u64>),
-    /// `GETSET`.
+    /// `GETSET`, which writes a value and returns the previous one.
     Swap,
-    /// `GETDEL`.
+    /// `GETDEL`, which deletes the key and returns its value.
     Take,
-    /// `DEL`.
+    /// `DEL` of the whole key.
     Delete,
-    /// `HSET` or `SADD` of a slot.
+    /// `HSET` of the hash field, or `SADD` of the set member, with this number.
     Put(u8),
-    /// `HDEL` or `SREM` of a slot.
+    /// `HDEL` of the hash field, or `SREM` of the set member, with this number.
     Remove(u8),
-    /// `INCR`.
+    /// `INCR` of a counter.
     Increment,
     /// A script that deletes a lock if the request with this ID holds it.
     Release(usize),
-    /// `GETSET` of both keys in `MULTI`.
+    /// `GETSET` of both keys of a pair, in a `MULTI` transaction.
     TransferInMulti,
-    /// `GETSET` of both keys in a script.
+    /// `GETSET` of both keys of a pair, in a script.
     TransferInScript,
-    /// `WATCH` and `MGET` of both keys.
+    /// `WATCH` and `MGET` of both keys of a pair.
     Watch,
-    /// `SET` of both keys in `MULTI`, after the [`Command::Watch`] with this ID.
+    /// `SET` of both keys of a pair in a `MULTI` transaction, after the [`Command::Watch`] request with this
+    /// ID.
     Commit(usize),
 }
 
-/// What a client does on one connection.
+/// The work that a Redis client performs on one connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Task {
     /// Sends all commands before it reads a reply.
     Pipeline(Vec<(Key, Command)>),
     /// Acquires a lock, and releases it after this many milliseconds.
     Lock(Key, u64),
-    /// An optimistic transfer with `WATCH`.
+    /// Overwrites both keys of a pair in an optimistic transaction that uses `WATCH`.
     Transfer(Key),
     /// A web request: reads a session, and saves it after this many milliseconds.
     WebRequest(Key, u64),
 }
 
-/// A task with its time and place.
+/// A client task together with its start time and target node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// When it starts, in milliseconds from the start of chaos.
+    /// The start time, in milliseconds from the start of the chaos phase.
     pub at_ms: u64,
-    /// The client's region.
+    /// The index of the client's region.
     pub region: usize,
-    /// Selects one of the nodes that run in the region at that time.
+    /// Selects the target among the region's nodes that are running at the start time.
     pub node: usize,
-    /// What the client does.
+    /// The work that the client performs.
     pub task: Task,
 }

@@ -4,13 +4,15 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A node by its place in the plan: the shape's nodes first, region by region, then
-/// those that faults add. Not the replica id, which the cluster allots.
+/// A node's index in the plan. The initial nodes come first, region by region, followed by the nodes that
+/// faults add.
+///
+/// This is not the replica ID, which the cluster assigns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct NodeId(pub u16);
 
-/// A session by its place in the plan; the product never sees this number.
+/// A session's index in the plan. Nodes never see this number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SessionId(pub u32);
@@ -27,101 +29,106 @@ impl fmt::Display for SessionId {
     }
 }
 
-/// One region.
+/// The name and initial size of a region.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct RegionShape {
-    /// Its name.
+    /// The region's name, such as `eu`.
     pub name: String,
-    /// Its nodes at the start.
+    /// The number of nodes that the region starts with.
     pub nodes: u16,
 }
 
-/// The one-way delay of a link, drawn evenly for each message, in microseconds.
+/// A range of latencies in microseconds. Each latency, such as a message's one-way delay, is sampled
+/// uniformly from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Latency {
-    /// The shortest.
+    /// The minimum latency, in microseconds.
     pub us_min: u64,
-    /// The longest.
+    /// The maximum latency, in microseconds.
     pub us_max: u64,
 }
 
-/// The cluster and its settings. What is not named here has the product's default.
+/// The initial topology and settings of a simulated cluster. Settings that are not listed here keep the
+/// product's defaults.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Shape {
-    /// The regions.
+    /// The cluster's regions. A region is identified by its index in this list.
     pub regions: Vec<RegionShape>,
-    /// Replicas of a partition in each region.
+    /// The number of replicas that each partition has in each region.
     pub replicas_per_region: u32,
-    /// A power of two.
+    /// The number of partitions, which is a power of two.
     pub partition_count: u32,
-    /// Between nodes of one region, and from a client to its region's nodes.
+    /// The one-way latency within a region, both between nodes and from a client to a node.
     pub lan: Latency,
-    /// Between regions.
+    /// The one-way latency between regions.
     pub wan: Latency,
-    /// Sessions that operations name.
+    /// The number of sessions that the planned operations use.
     pub sessions: u32,
-    /// Clients; client `c` lives in region `c % regions`.
+    /// The number of clients. Client `c` is in region `c % regions`.
     pub clients: u16,
-    /// How long a session may lie idle, in milliseconds.
+    /// The idle timeout of sessions, in milliseconds.
     pub idle_timeout_ms: u64,
-    /// How long a session may live, in milliseconds.
+    /// The absolute timeout of sessions, in milliseconds.
     pub absolute_timeout_ms: u64,
-    /// How far each node's wall clock is off from true time, in milliseconds; at
-    /// most half of `clock_offset_ms_max` either way. One a node of the start; others have 0.
+    /// The offset of each initial node's wall clock from true time, in milliseconds. It is at most half of
+    /// `clock_offset_ms_max` in either direction. Nodes that are added later have no offset.
     pub clock_offsets_ms: Vec<i64>,
-    /// The permitted clock offset (`σ`), in milliseconds.
+    /// The maximum permitted offset between two nodes' clocks, in milliseconds.
     pub clock_offset_ms_max: u64,
-    /// `engine.sync_interval_ms`.
+    /// The nodes' `engine.sync_interval_ms` setting.
     pub sync_interval_ms: u64,
-    /// `engine.checkpoint_interval_ms`.
+    /// The nodes' `engine.checkpoint_interval_ms` setting.
     pub checkpoint_interval_ms: u64,
-    /// `engine.sweep_interval_ms`.
+    /// The nodes' `engine.sweep_interval_ms` setting.
     pub sweep_interval_ms: u64,
-    /// `engine.removal_margin_ms`.
+    /// The nodes' `engine.removal_margin_ms` setting.
     pub removal_margin_ms: u64,
-    /// `engine.log_disk_bytes_max`: how long an outage the log outlasts.
+    /// The nodes' `engine.log_disk_bytes_max` setting, which limits how long an outage the replication log
+    /// can cover.
     pub log_disk_bytes_max: u64,
-    /// `engine.block_bytes_max`.
+    /// The nodes' `engine.block_bytes_max` setting.
     pub block_bytes_max: usize,
-    /// `engine.cache_bytes_max`: small values make reads go to the disk.
+    /// The nodes' `engine.cache_bytes_max` setting. Small values force reads to go to disk.
     pub cache_bytes_max: usize,
-    /// `replication.buffer_bytes_max`.
+    /// The nodes' `replication.buffer_bytes_max` setting.
     pub buffer_bytes_max: usize,
-    /// How long one sync of a healthy disk takes, in microseconds.
+    /// The fsync latency of a healthy disk, in microseconds.
     pub sync_us: Latency,
-    /// `membership.snapshot_entries`, if another than by default: small values cut Raft's log short.
+    /// Overrides the nodes' `membership.snapshot_entries` setting. Small values truncate the Raft log early.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot_entries: Option<u64>,
-    /// `replication.transfer_chunk_bytes_max`, if another than by default: small values make transfers take long.
+    /// Overrides the nodes' `replication.transfer_chunk_bytes_max` setting. Small values make transfers slow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transfer_chunk_bytes_max: Option<usize>,
-    /// How many live sessions the policy allows a principal; none: as many as there are.
+    /// The policy's limit on live sessions per principal, or `None` for no limit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sessions_max: Option<u64>,
-    /// The first node founds the cluster with `bootstrap = true` and knows nobody to ask, as in
-    /// configurations of old; otherwise all nodes name it as `founder`, and the same seeds.
+    /// Whether the first node bootstraps the cluster with `bootstrap = true` and no seeds, as in older
+    /// configurations. Otherwise, all nodes name it as their `founder` and use the same seeds.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_founder_alone: bool,
-    /// Browsers of each region whose applications use the protocol of Redis. The full level alone has them.
+    /// The number of browsers per region whose applications store sessions over the Redis protocol. Only the
+    /// full level simulates them.
     #[serde(default, skip_serializing_if = "is_none")]
     pub redis_browsers: u16,
 }
 
+/// Returns whether a plan has no Redis browsers, in which case serialization omits the field.
 fn is_none(browsers: &u16) -> bool {
     *browsers == 0
 }
 
 impl Shape {
-    /// Nodes at the start.
+    /// Returns the number of nodes that the cluster starts with.
     #[must_use]
     pub fn nodes(&self) -> u16 {
         self.regions.iter().map(|region| region.nodes).sum()
     }
 
-    /// The nodes at the start with the index of their region.
+    /// Returns each initial node together with the index of its region.
     pub fn placed(&self) -> impl Iterator<Item = (NodeId, usize)> {
         let regions = self.regions.iter().enumerate();
         regions
@@ -130,27 +137,29 @@ impl Shape {
             .map(|(region, number)| (NodeId(number), region))
     }
 
-    /// The region and the availability zone of a node of the start. The nodes of a region take turns among three zones.
+    /// Returns the region and availability zone indexes of an initial node. A region's nodes are assigned
+    /// round-robin to three zones.
     #[must_use]
     pub fn zone_of(&self, node: NodeId) -> Option<(usize, usize)> {
         let (_, region) = self.placed().find(|(placed, _)| *placed == node)?;
         Some((region, self.placed().filter(|(placed, of)| *of == region && *placed < node).count() % 3))
     }
 
-    /// A node and all others of its availability zone.
+    /// Returns all nodes in the same availability zone as `node`, including `node` itself.
     #[must_use]
     pub fn zone_mates(&self, node: NodeId) -> Vec<NodeId> {
         let zone = self.zone_of(node);
         self.placed().map(|(placed, _)| placed).filter(|placed| self.zone_of(*placed) == zone).collect()
     }
 
-    /// `replication.release_after_ms`: longer than a healthy node takes until all that it holds is on its disk.
+    /// Returns the value for `replication.release_after_ms`. It exceeds the time that a healthy node needs to
+    /// persist everything it has in memory.
     #[must_use]
     pub fn release_after_ms(&self) -> u64 {
         self.checkpoint_interval_ms + self.sync_interval_ms + 1_000
     }
 
-    /// The index of a client's region.
+    /// Returns the index of a client's region.
     #[must_use]
     pub fn region_of_client(&self, client: u16) -> usize {
         usize::from(client) % self.regions.len().max(1)

@@ -1,9 +1,9 @@
-//! Answers, and what replicas say of sessions.
+//! Formats request results, and the session states that replicas report.
 
 use super::Names;
 use crate::record::{Answer, Content, IdName, Refusal, Shown};
 
-/// What came back, and from whom.
+/// Describes a request's result, including the node that responded if it is known.
 pub(crate) fn answer(answer: &Answer, names: &Names) -> String {
     match answer {
         Answer::Acknowledged { node } => format!("acknowledged by {}", names.node(*node)),
@@ -29,7 +29,7 @@ fn refusal(refusal: Refusal) -> &'static str {
     }
 }
 
-/// What a replica says of a session.
+/// Describes the state of a session as a replica reported it.
 pub(super) fn shown(shown: &Shown) -> String {
     match shown {
         Shown::Live(live) => format!("live, {}", content(live)),

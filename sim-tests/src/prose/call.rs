@@ -1,9 +1,10 @@
-//! Calls as they were planned.
+//! Formats planned requests as text.
 
 use super::duration;
 use crate::plan::{Action, Consistency, Durability, PlannedOperation, Shows, Token};
 
-/// All that was asked, and by whom. Calls of the liveness phase are in no plan.
+/// Describes a request with its client and all of its options. `planned` is `None` for requests of the
+/// liveness phase, which are not in the plan.
 pub(crate) fn call(number: usize, again: bool, planned: Option<&PlannedOperation>) -> String {
     let named = named(number, again);
     planned.map_or_else(
@@ -12,7 +13,7 @@ pub(crate) fn call(number: usize, again: bool, planned: Option<&PlannedOperation
     )
 }
 
-/// Which call it is, as short as tells it from others of the same session.
+/// Describes a request by only its number, action and session.
 pub(super) fn short(number: usize, again: bool, planned: Option<&PlannedOperation>) -> String {
     let named = named(number, again);
     planned.map_or_else(
@@ -39,7 +40,7 @@ fn asked(planned: &PlannedOperation) -> String {
     }
 }
 
-/// What is to be done with the session.
+/// Describes an action with its parameters, such as `set a1`.
 pub(crate) fn action(action: Action) -> String {
     match action {
         Action::Create => "create".into(),
@@ -59,7 +60,7 @@ pub(crate) fn action(action: Action) -> String {
     }
 }
 
-/// Whom a call waits for.
+/// Returns the display name of a consistency level.
 pub(crate) fn consistency(consistency: Consistency) -> &'static str {
     match consistency {
         Consistency::LocalOne => "local_one",
@@ -69,7 +70,7 @@ pub(crate) fn consistency(consistency: Consistency) -> &'static str {
     }
 }
 
-/// A read has none.
+/// Returns the display name of a write's durability, or `None` for a read.
 pub(crate) fn durability(planned: &PlannedOperation) -> Option<&'static str> {
     planned.action.is_write().then_some(match planned.durability {
         Durability::Buffered => "buffered",
@@ -77,7 +78,7 @@ pub(crate) fn durability(planned: &PlannedOperation) -> Option<&'static str> {
     })
 }
 
-/// Which causal token goes along.
+/// Returns the display name of a request's choice of causal token.
 pub(crate) fn token(token: Token) -> &'static str {
     match token {
         Token::None => "none",

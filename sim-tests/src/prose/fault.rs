@@ -1,9 +1,9 @@
-//! A fault as a sentence.
+//! Formats faults as sentences.
 
 use super::{Names, duration};
 use crate::plan::{Cut, Fault};
 
-/// What goes wrong, in words, without its time.
+/// Describes a fault in one sentence, without its start time or duration.
 #[must_use]
 pub fn fault(fault: &Fault, names: &Names) -> String {
     let node = |id| names.node(id);

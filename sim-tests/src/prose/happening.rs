@@ -1,4 +1,4 @@
-//! A happening as a line.
+//! Formats the events of a run as lines of text.
 
 use super::answer::{answer, shown};
 use super::call::{call, short};
@@ -6,7 +6,7 @@ use super::{Names, count, with_names};
 use crate::plan::{FaultClass, NodeId, Plan};
 use crate::record::{FeedEvent, Happening, IdName, LostDisk, NodeState, Phase};
 
-/// One line: the time in seconds, and what happened.
+/// Formats an event as one line that starts with its simulated time in seconds.
 #[must_use]
 pub fn happening(at_us: u64, happening: &Happening, plan: &Plan, names: &Names) -> String {
     let said = happened(happening, plan, names);
@@ -18,7 +18,7 @@ pub fn happening(at_us: u64, happening: &Happening, plan: &Plan, names: &Names) 
     format!("{:>12.6}  {said}", at_us as f64 / 1e6)
 }
 
-/// What happened, without its time.
+/// Describes an event, without its time.
 pub(crate) fn happened(happening: &Happening, plan: &Plan, names: &Names) -> String {
     let node = |id: &NodeId| names.node(*id);
     match happening {
@@ -110,7 +110,7 @@ fn of_plan(fault: usize, class: FaultClass, plan: &Plan, names: &Names) -> Strin
     planned.map_or_else(|| class.name().to_owned(), |planned| super::fault(&planned.fault, names))
 }
 
-/// The name of a phase.
+/// Returns the display name of a phase.
 pub(crate) fn phase_name(phase: Phase) -> &'static str {
     match phase {
         Phase::Chaos => "chaos",

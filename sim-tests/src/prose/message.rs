@@ -1,12 +1,14 @@
-//! Messages that name nodes by their numbers, for a person who knows them by name.
+//! Replaces the node numbers in a message with node names.
 
 use std::ops::Range;
 
 use super::Names;
 use crate::plan::NodeId;
 
-/// The message with each `node 3` in it as the node's name. Violations are
-/// worded where nobody knows the plan; whoever shows one to a person puts it through here.
+/// Returns `message` with each reference such as `node 3` replaced by that node's name.
+///
+/// The invariant checks write violations with node numbers, so call this before showing a violation to a
+/// person.
 #[must_use]
 pub fn with_names(message: &str, names: &Names) -> String {
     let (mut told, mut rest) = (String::new(), message);
@@ -18,7 +20,8 @@ pub fn with_names(message: &str, names: &Names) -> String {
     told + rest
 }
 
-/// Where the first node stands in a text. Whole words only: `node 1` is not in `node 12`.
+/// Returns the byte range and ID of the first node reference in `text`. Matches whole words only, so `node
+/// 12` is not a reference to `node 1`.
 fn first_node(text: &str) -> Option<(Range<usize>, NodeId)> {
     text.match_indices("node ").find_map(|(start, word)| {
         let after = &text[start + word.len()..];

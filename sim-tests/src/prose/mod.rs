@@ -1,4 +1,4 @@
-//! Plans and happenings in words, for a person who reads a failure.
+//! Formats plans, faults, requests and events as human-readable text.
 
 mod answer;
 mod call;
@@ -17,7 +17,7 @@ pub use message::with_names;
 pub use names::Names;
 pub use plan::plan;
 
-/// "12.5 s", "3 min", "6 h": the largest unit that needs no more than one decimal.
+/// Formats a duration in a suitable unit with at most one decimal, such as `12.5 s`, `3 min` or `6 h`.
 #[must_use]
 pub fn duration(ms: u64) -> String {
     let (unit_ms, unit) = match ms {
@@ -32,7 +32,7 @@ pub fn duration(ms: u64) -> String {
     }
 }
 
-/// "1 node", "3 nodes".
+/// Formats a number with a singular or plural noun, such as `1 node` or `3 nodes`.
 #[must_use]
 pub fn count(number: impl Into<u64>, noun: &str) -> String {
     let number = number.into();
@@ -40,7 +40,7 @@ pub fn count(number: impl Into<u64>, noun: &str) -> String {
     format!("{number} {noun}{plural}")
 }
 
-/// That so many runs were not compared at their end; none if there are none.
+/// Returns a note that `runs` runs ended early because of deferred writes, or `None` if `runs` is zero.
 #[must_use]
 pub fn held_back(runs: u64) -> Option<String> {
     let ended = count(runs, "run");

@@ -1,8 +1,9 @@
-//! Names for places in a plan.
+//! Display names for the nodes and regions of a plan.
 
 use crate::plan::{NodeId, Shape};
 
-/// "eu-2" for the second node of region "eu", "node 9" for one that a fault adds.
+/// The display names of a cluster's nodes and regions. The second node of region `eu` is `eu-2`. A node that
+/// a fault adds is known by its number, such as `node 9`.
 #[derive(Clone, Debug)]
 pub struct Names {
     nodes: Vec<String>,
@@ -10,7 +11,7 @@ pub struct Names {
 }
 
 impl Names {
-    /// The names of a cluster.
+    /// Derives the node and region names from a cluster's shape.
     #[must_use]
     pub fn new(shape: &Shape) -> Self {
         let numbered =
@@ -23,46 +24,46 @@ impl Names {
         }
     }
 
-    /// A node's name.
+    /// Returns a node's name, or `node N` if the node is not one of the initial nodes.
     #[must_use]
     pub fn node(&self, id: NodeId) -> String {
         self.nodes.get(usize::from(id.0)).cloned().unwrap_or_else(|| id.to_string())
     }
 
-    /// The names of some nodes.
+    /// Returns the names of the given nodes, separated by commas.
     #[must_use]
     pub fn nodes(&self, ids: &[NodeId]) -> String {
         ids.iter().map(|id| self.node(*id)).collect::<Vec<_>>().join(", ")
     }
 
-    /// A region's name.
+    /// Returns a region's name, or `region N` if the index is out of range.
     #[must_use]
     pub fn region(&self, index: impl Into<usize>) -> String {
         let index = index.into();
         self.regions.get(index).cloned().unwrap_or_else(|| format!("region {index}"))
     }
 
-    /// The node of a name.
+    /// Returns the ID of the node that is called `name`.
     #[must_use]
     pub fn find_node(&self, name: &str) -> Option<NodeId> {
         let place = self.nodes.iter().position(|node| node == name)?;
         u16::try_from(place).ok().map(NodeId)
     }
 
-    /// The region of a name.
+    /// Returns the index of the region that is called `name`.
     #[must_use]
     pub fn find_region(&self, name: &str) -> Option<u16> {
         let place = self.regions.iter().position(|region| region == name)?;
         u16::try_from(place).ok()
     }
 
-    /// All node names, in order.
+    /// Returns the names of all initial nodes, ordered by node ID.
     #[must_use]
     pub fn all_nodes(&self) -> &[String] {
         &self.nodes
     }
 
-    /// All region names, in order.
+    /// Returns the names of all regions, ordered by index.
     #[must_use]
     pub fn all_regions(&self) -> &[String] {
         &self.regions

@@ -1,11 +1,11 @@
-//! A whole plan in words.
+//! Formats a whole plan as text.
 
 use std::collections::BTreeMap;
 
 use super::{Names, count, duration, fault};
 use crate::plan::{Action, Latency, Level, Plan, PlannedFault, Shape};
 
-/// The plan, line by line: where it comes from, the cluster, the work, the faults with their times.
+/// Describes a plan as lines of text: its seed, cluster, latencies, workload and fault schedule.
 #[must_use]
 pub fn plan(plan: &Plan) -> Vec<String> {
     let names = Names::new(&plan.shape);
@@ -82,7 +82,7 @@ fn work(plan: &Plan) -> String {
     )
 }
 
-/// The name of an action without its particulars.
+/// Returns the name of an action, without its parameters.
 fn kind(action: Action) -> &'static str {
     match action {
         Action::Create => "create",

@@ -1,4 +1,7 @@
-//! What happened in a run: hashed always, judged as it happens, kept if somebody wants to look at it.
+//! Records the events of a run.
+//!
+//! Each event is added to the trace hash and immediately checked against the invariants. The events
+//! themselves are kept only on request.
 
 mod happening;
 mod redis;
@@ -19,12 +22,13 @@ use xxhash_rust::xxh3::Xxh3;
 use crate::invariants::Judges;
 use crate::plan::Plan;
 
-/// True time at the start of every run, in milliseconds since the Unix epoch
-/// (2026-01-01T00:00:00Z): stamps and deadlines look like real ones.
+/// The true time at the start of every run, in milliseconds since the Unix epoch (2026-01-01T00:00:00Z). It
+/// makes timestamps and deadlines look realistic.
 pub const EPOCH_MS: u64 = 1_767_225_600_000;
 
-/// Takes what the world says. Both levels speak to the same recorder, and
-/// therefore to the same oracle and the same invariants.
+/// Hashes and checks the events of one run.
+///
+/// Both simulation levels use this recorder, so they share the same oracle and invariants.
 pub struct Recorder {
     trace: Xxh3,
     judges: Judges,
@@ -36,7 +40,8 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    /// A recorder for one run; `keep` keeps the timeline, for a report.
+    /// Creates a recorder for one run. If `keep_timeline` is true, it also keeps every event, for use in a
+    /// report.
     #[must_use]
     pub fn new(plan: &Plan, keep: bool) -> Self {
         Self {
@@ -50,8 +55,9 @@ impl Recorder {
         }
     }
 
-    /// Something happened, so many microseconds of true time after the start of
-    /// the run. False once an invariant is broken: the run may end.
+    /// Records an event that occurred `at_us` microseconds of true time after the start of the run.
+    ///
+    /// Returns false once an invariant has been violated, in which case the run can stop.
     pub fn record(&mut self, at_us: u64, happening: Happening) -> bool {
         (at_us, &happening).hash(&mut self.trace);
         self.happenings += 1;
@@ -66,18 +72,20 @@ impl Recorder {
         self.violation.is_none()
     }
 
-    /// Adds to the trace what is too detailed to judge: a message sent, a random number drawn.
+    /// Adds a low-level detail, such as a sent message or a random number, to the trace hash. The detail is
+    /// not checked against the invariants.
     pub fn trace(&mut self, at_us: u64, detail: &impl Hash) {
         (at_us, detail).hash(&mut self.trace);
     }
 
-    /// True once an invariant is broken.
+    /// Returns whether an invariant has been violated.
     #[must_use]
     pub fn is_broken(&self) -> bool {
         self.violation.is_some()
     }
 
-    /// The end of a run that took so much simulated time.
+    /// Runs the end-of-run checks and returns the outcome. `simulated_us` is the run's duration in simulated
+    /// time.
     #[must_use]
     pub fn finish(mut self, simulated_us: u64) -> Outcome {
         if self.violation.is_none() {

@@ -5,22 +5,22 @@ use std::collections::BTreeSet;
 use crate::plan::redis::{Command, Key};
 use crate::plan::{FaultClass, NodeId};
 
-/// A request as it was sent.
+/// A request that a Redis client sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct RedisRequest {
-    /// Requests are numbered from 0 in the order in which they are sent.
+    /// The request's ID. Requests are numbered from 0 in the order in which they are sent.
     pub id: usize,
-    /// The ID of the first request of its pipeline.
+    /// The ID of the first request in the same pipeline.
     pub pipeline: usize,
-    /// Unique in the run.
+    /// The ID of the client's connection, which is unique in the run.
     pub connection: usize,
-    /// The region of the client and the node.
+    /// The index of the region that contains both the client and the node.
     pub region: usize,
-    /// The node at the other end of the connection.
+    /// The node that the client is connected to.
     pub node: NodeId,
-    /// The key.
+    /// The key that the command operates on.
     pub key: Key,
-    /// The command.
+    /// The command, transaction or script that was sent.
     pub command: Command,
 }
 
@@ -31,24 +31,25 @@ pub enum RedisReply {
     Nil,
     /// A simple or bulk string.
     Text(String),
-    /// An integer.
+    /// An integer reply.
     Integer(i64),
-    /// An array.
+    /// An array of nested replies.
     Array(Vec<RedisReply>),
     /// An error reply, a timeout or a closed connection: the request may take effect at any later time.
     Failed(String),
 }
 
-/// What the Redis clients of a run achieved.
+/// Statistics on the Redis requests of a run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RedisCounts {
-    /// Requests that got a reply other than an error.
+    /// The number of requests that got a reply other than an error.
     pub acknowledged: u64,
-    /// Those of them that ran while their region had to behave like one Redis server.
+    /// The number of acknowledged requests that ran while their region had to behave like a single Redis
+    /// server.
     pub strict: u64,
-    /// Requests with an unknown outcome.
+    /// The number of requests with an unknown outcome.
     pub unknown: u64,
-    /// Fault classes that were active from the start of a write until its acknowledgment.
+    /// The fault classes that were active for the whole duration of at least one acknowledged write.
     pub acknowledged_under: BTreeSet<FaultClass>,
 }
 

@@ -1,4 +1,4 @@
-//! One recorder for all hosts of a simulation, and the time at which they speak to it.
+//! A recorder that all hosts of a simulation share, together with the current simulated time.
 
 use std::hash::Hash;
 use std::sync::Arc;
@@ -8,10 +8,10 @@ use parking_lot::Mutex;
 
 use super::{Happening, Outcome, Recorder};
 
-/// The recorder as all hosts see it. Clones share it.
+/// A cloneable handle to a run's recorder, for use by all simulated hosts.
 ///
-/// Hosts run one after another, each through the same tick. Whatever happens within a tick
-/// is recorded with the time of its beginning, so that time never goes back.
+/// Hosts run one after another, and each runs through the same tick. All events within a tick are recorded
+/// with the tick's start time, so recorded time never goes backward.
 #[derive(Clone)]
 pub(crate) struct Tale {
     recorder: Arc<Mutex<Option<Recorder>>>,
@@ -23,7 +23,7 @@ impl Tale {
         Self { recorder: Arc::new(Mutex::new(Some(recorder))), now_us: Arc::default() }
     }
 
-    /// The time of the present tick, in microseconds since the start of the simulation.
+    /// Returns the start time of the current tick, in microseconds since the start of the simulation.
     pub(crate) fn now_us(&self) -> u64 {
         self.now_us.load(Ordering::Relaxed)
     }
@@ -32,26 +32,27 @@ impl Tale {
         self.now_us.store(now_us, Ordering::Relaxed);
     }
 
-    /// Records that something happened.
+    /// Records an event at the current tick. Does nothing once the recording has finished.
     pub(crate) fn tell(&self, happening: Happening) {
         if let Some(recorder) = self.recorder.lock().as_mut() {
             recorder.record(self.now_us(), happening);
         }
     }
 
-    /// Adds to the trace what is too detailed to judge.
+    /// Adds a low-level detail to the trace hash, without checking it against the invariants.
     pub(crate) fn trace(&self, detail: &impl Hash) {
         if let Some(recorder) = self.recorder.lock().as_mut() {
             recorder.trace(self.now_us(), detail);
         }
     }
 
-    /// Whether an invariant is broken, so that the run may end.
+    /// Returns whether an invariant has been violated, in which case the run can stop.
     pub(crate) fn is_broken(&self) -> bool {
         self.recorder.lock().as_ref().is_some_and(Recorder::is_broken)
     }
 
-    /// Ends the recording; what is told later is lost. None if it has ended before.
+    /// Ends the recording and returns the run's outcome, or `None` if the recording has already ended. Later
+    /// events are discarded.
     pub(crate) fn finish(&self) -> Option<Outcome> {
         let recorder = self.recorder.lock().take()?;
         Some(recorder.finish(self.now_us()))

@@ -1,4 +1,4 @@
-//! Time at the head of the timeline: numbers, phases, and the moment an invariant broke.
+//! Draws the timeline's time axis: tick marks, phases, and the time of an invariant violation.
 
 use super::canvas::{Canvas, Label, packed};
 use super::escape::Escaped;
@@ -6,11 +6,11 @@ use super::time::{Scale, spoken};
 use crate::prose::phase_name;
 use crate::record::{Happening, Outcome, Phase};
 
-/// As many numbers as there is room for, about.
+/// The approximate number of major ticks that fit on the axis.
 const NUMBERS: u64 = 10;
 const FLAG_PX: u32 = 17;
 
-/// A phase and when it went on.
+/// A phase of the run, with its start and end times.
 struct PhaseSpan {
     phase: Phase,
     span: (u64, u64),
@@ -28,7 +28,7 @@ fn phases(outcome: &Outcome) -> Vec<PhaseSpan> {
     spans
 }
 
-/// Flags with the names of phases, and numbers below them.
+/// Draws the phase labels, the violation label if there is one, and the tick marks below them.
 pub(super) fn draw(canvas: &mut Canvas, outcome: &Outcome) {
     let mut flags: Vec<(u64, &str, String)> = Vec::new();
     for PhaseSpan { phase, span } in phases(outcome) {
@@ -39,6 +39,7 @@ pub(super) fn draw(canvas: &mut Canvas, outcome: &Outcome) {
     let scale = canvas.scale;
     let spans: Vec<(u64, u64)> =
         flags.iter().map(|(at_us, words, _)| scale.flag(*at_us, words).edges).collect();
+    // Labels that would overlap are stacked in separate rows.
     let (rows, count) = packed(&spans);
     let height = FLAG_PX * u32::try_from(count.max(1)).unwrap_or(1);
     let top = canvas.row(height, &Label { text: "phase", ..Label::default() });
@@ -83,6 +84,7 @@ fn draw_numbers(canvas: &mut Canvas) {
         let (low, high) = (top + 14, top + 18);
         canvas
             .draw(format_args!("<line class=\"{class}\" x1=\"{x}\" x2=\"{x}\" y1=\"{low}\" y2=\"{high}\"/>"));
+        // Omit labels near the right edge, where they would be clipped.
         if canvas.scale.ppm(at_us) < 965_000 {
             let y = top + 12;
             canvas.draw(format_args!("<text class=\"{class}\" x=\"{x}\" dx=\"3\" y=\"{y}\">{words}</text>"));
@@ -90,7 +92,10 @@ fn draw_numbers(canvas: &mut Canvas) {
     }
 }
 
-/// The distance of numbers: 1, 2 or 5 by a power of ten, in human units above a minute; and its finer division.
+/// Returns the interval between major ticks in microseconds, and the number of subdivisions per interval.
+///
+/// Intervals below a minute are 1, 2 or 5 times a power of ten. Longer intervals are round numbers of minutes
+/// or hours.
 fn step(end_us: u64) -> (u64, u64) {
     const SECOND: u64 = 1_000_000;
     const LONG: [(u64, u64); 9] = [
@@ -130,7 +135,7 @@ fn number_words(at_us: u64, step_us: u64) -> String {
     }
 }
 
-/// The shading of phases and the line of the violation, over the whole height.
+/// Returns the SVG that shades the background of each phase over the timeline's full height.
 pub(super) fn shading(outcome: &Outcome, scale: Scale, height: u32) -> String {
     let mut svg = String::new();
     for PhaseSpan { phase, span } in phases(outcome) {
@@ -144,7 +149,7 @@ pub(super) fn shading(outcome: &Outcome, scale: Scale, height: u32) -> String {
     svg
 }
 
-/// The moment an invariant broke.
+/// Returns the SVG for a vertical line at the time of the violation, or an empty string if the run passed.
 pub(super) fn break_line(outcome: &Outcome, scale: Scale, height: u32) -> String {
     outcome.violation.as_ref().map_or_else(String::new, |violation| {
         let x = scale.x(violation.at_us);

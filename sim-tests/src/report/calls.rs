@@ -1,4 +1,4 @@
-//! Every call that was sent, with what became of it.
+//! Collects the requests of a run, and their results, from its timeline.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use crate::plan::{Plan, PlannedOperation, SessionId};
 use crate::prose::{self, Names};
 use crate::record::{Answer, Happening, Outcome};
 
-/// How a call ended.
+/// The category of a request's result, as the report shows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Ending {
     Succeeded,
@@ -19,11 +19,11 @@ pub(super) enum Ending {
 }
 
 impl Ending {
-    /// All of them, the best first.
+    /// All result kinds, from best to worst.
     pub(super) const ALL: [Self; 5] =
         [Self::Succeeded, Self::Partly, Self::Refused, Self::Unknown, Self::Unanswered];
 
-    /// The text that the page shows for it.
+    /// Returns the text that the report shows for this result kind.
     pub(super) fn label(self) -> &'static str {
         match self {
             Self::Succeeded => "succeeded",
@@ -34,7 +34,7 @@ impl Ending {
         }
     }
 
-    /// The name of its symbol and its class in the style sheet.
+    /// Returns the name that identifies this result kind in CSS classes and SVG symbols.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Succeeded => "succeeded",
@@ -46,13 +46,14 @@ impl Ending {
     }
 }
 
-/// One sending of an operation.
+/// One request in the timeline. An operation's retry is a separate request.
 pub(super) struct Call<'a> {
     pub(super) number: usize,
     pub(super) again: bool,
     pub(super) sent_us: u64,
+    /// The completion time in microseconds and the result, or `None` if the request never completed.
     pub(super) answer: Option<(u64, &'a Answer)>,
-    /// None for calls of the liveness phase.
+    /// The planned operation, or `None` for a request of the liveness phase.
     pub(super) planned: Option<&'a PlannedOperation>,
 }
 
@@ -71,17 +72,17 @@ impl Call<'_> {
         self.planned.map(|planned| planned.session)
     }
 
-    /// Its number, marked if it is a second sending.
+    /// Returns the operation's index, followed by `retry` if this request is a retry.
     pub(super) fn name(&self) -> String {
         format!("{}{}", self.number, if self.again { " retry" } else { "" })
     }
 
-    /// The answer in words.
+    /// Describes the request's result, or returns `no response`.
     pub(super) fn said(&self, names: &Names) -> String {
         self.answer.map_or_else(|| "no response".into(), |(_, answer)| prose::answer(answer, names))
     }
 
-    /// Everything about it.
+    /// Returns the tooltip text, which includes the request's options, send time, result and latency.
     pub(super) fn title(&self, names: &Names) -> String {
         let took = self.answer.map(|(at_us, _)| format!(" after {}", spoken(at_us - self.sent_us)));
         format!(
@@ -94,7 +95,7 @@ impl Call<'_> {
     }
 }
 
-/// All calls by the time they were sent.
+/// Returns all requests of a run, in the order in which they were sent.
 pub(super) fn collect<'a>(plan: &'a Plan, outcome: &'a Outcome) -> Vec<Call<'a>> {
     let mut calls: Vec<Call<'a>> = Vec::new();
     let mut places: BTreeMap<(usize, bool), usize> = BTreeMap::new();
@@ -122,8 +123,10 @@ pub(super) fn collect<'a>(plan: &'a Plan, outcome: &'a Outcome) -> Vec<Call<'a>>
     calls
 }
 
-/// At most so many calls, by time: those that the violation names first, then
-/// those that did not succeed, then others at even distances.
+/// Selects at most `count_max` requests to show, and returns them in the order in which they were sent.
+///
+/// Requests that are involved in the violation have priority, followed by those that did not succeed. A group
+/// that does not fit is sampled at even intervals.
 pub(super) fn chosen<'c, 'a>(calls: &'c [Call<'a>], named: &Named, count_max: usize) -> Vec<&'c Call<'a>> {
     let rank = |call: &Call<'_>| match () {
         () if call.session().is_some_and(|session| named.sessions.contains(&session)) => 0,

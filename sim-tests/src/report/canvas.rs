@@ -1,18 +1,19 @@
-//! Two drawings side by side, row by row: labels that stay, and marks that scroll.
+//! Builds the timeline row by row as two adjacent SVG drawings: a fixed column of labels, and a scrollable
+//! chart.
 
 use std::fmt::Display;
 
 use super::escape::{Escaped, shortened};
 use super::time::Scale;
 
-/// The labels' width in pixels.
+/// The width of the label column, in pixels.
 pub(super) const LABELS_PX: u32 = 236;
-/// As many small letters fit beside each other in the labels' width.
+/// The number of characters that fit in the label column.
 const LABEL_LETTERS_MAX: usize = 35;
 
-/// The drawing so far.
+/// A timeline drawing that is built from top to bottom.
 pub(super) struct Canvas {
-    /// Where things lie in time.
+    /// The mapping from simulated time to horizontal position.
     pub(super) scale: Scale,
     labels: String,
     marks: String,
@@ -24,22 +25,22 @@ impl Canvas {
         Self { scale, labels: String::new(), marks: String::new(), y: 0 }
     }
 
-    /// How high the drawing is, in pixels.
+    /// Returns the height of the drawing so far, in pixels.
     pub(super) fn height(&self) -> u32 {
         self.y
     }
 
-    /// Both drawings.
+    /// Returns the SVG markup of the label column and of the chart.
     pub(super) fn parts(self) -> (String, String) {
         (self.labels, self.marks)
     }
 
-    /// Empty room.
+    /// Adds empty vertical space.
     pub(super) fn gap(&mut self, pixels: u32) {
         self.y += pixels;
     }
 
-    /// A section begins.
+    /// Starts a section with a heading and a horizontal rule.
     pub(super) fn heading(&mut self, text: &str) {
         self.y += 14;
         let (y, text) = (self.y + 13, Escaped(text));
@@ -51,7 +52,7 @@ impl Canvas {
         self.y += 20;
     }
 
-    /// A row with its label; gives its upper edge.
+    /// Adds a labeled row, and returns the y coordinate of its top edge.
     pub(super) fn row(&mut self, height: u32, label: &Label<'_>) -> u32 {
         let top = self.y;
         let y = top + height / 2 + 4;
@@ -71,7 +72,7 @@ impl Canvas {
         top
     }
 
-    /// A bar from one moment to another, with words in it where they fit.
+    /// Draws a bar over a time span. The bar's text is drawn only if it fits.
     pub(super) fn bar(&mut self, (from_us, to_us): (u64, u64), (y, height): (u32, u32), look: &Look<'_>) {
         let (x, width) = (self.scale.x(from_us), self.scale.width(from_us, to_us));
         let (class, title) = (look.class, Escaped(look.title));
@@ -87,7 +88,7 @@ impl Canvas {
         }
     }
 
-    /// A symbol at a moment, its middle at `y`.
+    /// Draws a symbol at the time `at_us`, vertically centered on `y`.
     pub(super) fn mark(&mut self, at_us: u64, y: u32, symbol: &str, title: &str) {
         let (x, title) = (self.scale.x(at_us), Escaped(title));
         self.marks.push_str(&format!(
@@ -95,36 +96,37 @@ impl Canvas {
         ));
     }
 
-    /// Anything else that belongs to the marks.
+    /// Appends arbitrary SVG markup to the chart.
     pub(super) fn draw(&mut self, svg: impl Display) {
         self.marks.push_str(&format!("{svg}\n"));
     }
 }
 
-/// What stands at the left of a row.
+/// The label to the left of a timeline row.
 #[derive(Default)]
 pub(super) struct Label<'a> {
-    /// Its name.
+    /// The label's main text, which is truncated if it is too long.
     pub(super) text: &'a str,
-    /// Something small at the label's right edge.
+    /// Smaller text at the right edge of the label column.
     pub(super) aside: &'a str,
-    /// What a reader sees who points at it; the text if empty.
+    /// The text shown on hover. If it is empty, `text` is shown instead.
     pub(super) title: &'a str,
-    /// It has to do with what broke.
+    /// Whether to emphasize the label, because the row is involved in the violation.
     pub(super) strong: bool,
 }
 
-/// How a bar looks.
+/// The CSS class, text and tooltip of a timeline bar.
 pub(super) struct Look<'a> {
-    /// Its class in the style sheet.
+    /// The bar's CSS class.
     pub(super) class: &'a str,
-    /// Words in the bar.
+    /// The text to draw inside the bar, if it fits.
     pub(super) words: &'a str,
-    /// What a reader sees who points at it.
+    /// The text shown when the pointer hovers over the bar.
     pub(super) title: &'a str,
 }
 
-/// Gives each span a row so that none lies over another; says how many rows there are.
+/// Assigns each span to a row, so that the spans in a row do not overlap. Returns each span's row index and
+/// the number of rows.
 pub(super) fn packed(spans: &[(u64, u64)]) -> (Vec<usize>, usize) {
     let mut free_from: Vec<u64> = Vec::new();
     let rows = spans
@@ -134,6 +136,8 @@ pub(super) fn packed(spans: &[(u64, u64)]) -> (Vec<usize>, usize) {
             if row == free_from.len() {
                 free_from.push(0);
             }
+            // An empty span still occupies its start, so that two spans at the same position get different
+            // rows.
             free_from[row] = (*to).max(from + 1);
             row
         })

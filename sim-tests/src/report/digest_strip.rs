@@ -1,4 +1,4 @@
-//! The digests drawn: how many partitions differ, and which.
+//! Draws replica divergence over time: how many partitions have diverged, and which ones.
 
 use super::canvas::{Canvas, Label, Look};
 use super::digests::{Column, collect};
@@ -7,7 +7,8 @@ use crate::record::Outcome;
 
 const SUMMARY_PX: u32 = 34;
 
-/// Two rows: the number of partitions that differ, and a strip a partition.
+/// Draws a bar chart of the number of diverged partitions, and below it a heat map with one line per
+/// partition.
 pub(super) fn draw(canvas: &mut Canvas, plan: &Plan, outcome: &Outcome) {
     let partitions = plan.shape.partition_count as usize;
     let columns = collect(outcome, partitions, canvas.scale);
@@ -44,7 +45,8 @@ fn draw_summary(canvas: &mut Canvas, columns: &[Column], partitions: usize) {
     }
 }
 
-/// A path for each number of digests, in a drawing of its own that stretches.
+/// Draws the heat map as a nested SVG that stretches with the timeline. It has one path per number of
+/// distinct digests.
 fn draw_strip(canvas: &mut Canvas, columns: &[Column], partitions: usize) {
     let row_px = u32::try_from(160 / partitions.max(1)).unwrap_or(1).clamp(2, 10);
     let height = row_px * u32::try_from(partitions).unwrap_or(1);
@@ -63,6 +65,7 @@ fn draw_strip(canvas: &mut Canvas, columns: &[Column], partitions: usize) {
     canvas.draw("</svg>");
 }
 
+/// Returns the SVG path data for all cells with `digest_count` distinct digests, where 4 means 4 or more.
 fn path_of(canvas: &Canvas, columns: &[Column], level: u8) -> String {
     let mut path = String::new();
     let partitions = columns.first().map_or(0, |column| column.distinct.len());
@@ -70,6 +73,7 @@ fn path_of(canvas: &Canvas, columns: &[Column], level: u8) -> String {
         let is = |column: &Column| column.distinct.get(partition).map(|count| (*count).min(4)) == Some(level);
         let mut rest = columns;
         while let Some(first) = rest.iter().position(is) {
+            // Merge adjacent cells into one rectangle to keep the path short.
             let run = rest[first..].iter().take_while(|column| is(column)).count();
             let (from, to) = (&rest[first], &rest[first + run - 1]);
             let left = canvas.scale.ppm(from.from_us) / 10;

@@ -1,4 +1,4 @@
-//! Whether replicas are equal, over time: how many digests of a partition differ.
+//! Computes how many distinct digests the replicas of each partition had over time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,26 +6,26 @@ use super::time::{Scale, spoken};
 use crate::plan::NodeId;
 use crate::record::{Happening, NodeState, Outcome};
 
-/// The strip is no finer than this many cells, so that the page stays small.
+/// The maximum number of cells in the heat map, which keeps the page small.
 const CELLS_MAX: usize = 12_000;
 const COLUMNS_MAX: usize = 480;
 
-/// How many distinct digests each partition had in a span of time, at worst.
+/// The highest number of distinct digests that each partition had during a time span.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Column {
     pub(super) from_us: u64,
     pub(super) to_us: u64,
-    /// By partition.
+    /// The number of distinct digests, indexed by partition.
     pub(super) distinct: Vec<u8>,
 }
 
 impl Column {
-    /// Partitions that are not equal everywhere.
+    /// Returns the number of partitions whose replicas differ.
     pub(super) fn differing(&self) -> usize {
         self.distinct.iter().filter(|count| **count > 1).count()
     }
 
-    /// In words.
+    /// Returns the tooltip text, which gives the time span and the extent of the divergence.
     pub(super) fn title(&self) -> String {
         let (from, to) = (spoken(self.from_us), spoken(self.to_us));
         let (all, most) = (self.distinct.len(), self.distinct.iter().max().copied().unwrap_or(0));
@@ -41,8 +41,8 @@ impl Column {
     }
 }
 
-/// What the samples tell, equal neighbours made one. Only nodes that run count,
-/// each with its newest digests.
+/// Builds the divergence columns from a run's node samples, and merges adjacent columns that are equal. Only
+/// the latest digests of running nodes are compared.
 pub(super) fn collect(outcome: &Outcome, partitions: usize, scale: Scale) -> Vec<Column> {
     let columns_max = COLUMNS_MAX.min(CELLS_MAX / partitions.max(1)).max(1) as u64;
     let mut newest: BTreeMap<NodeId, &BTreeMap<u16, u128>> = BTreeMap::new();
@@ -50,6 +50,8 @@ pub(super) fn collect(outcome: &Outcome, partitions: usize, scale: Scale) -> Vec
     let mut columns: Vec<Column> = Vec::new();
     let mut at = 0;
     while let Some((at_us, _)) = outcome.timeline.get(at) {
+        // Apply all events with the same timestamp together, so that a partly applied round of samples does
+        // not look like divergence.
         let same = outcome.timeline[at..].iter().take_while(|(other_us, _)| other_us == at_us).count();
         let mut looked = false;
         for (_, happening) in &outcome.timeline[at..at + same] {
@@ -69,6 +71,8 @@ pub(super) fn collect(outcome: &Outcome, partitions: usize, scale: Scale) -> Vec
     columns
 }
 
+/// Updates the latest digests and the set of stopped nodes. Returns whether the event stored or removed a
+/// node's digests.
 fn learn<'a>(
     happening: &'a Happening,
     newest: &mut BTreeMap<NodeId, &'a BTreeMap<u16, u128>>,
@@ -101,7 +105,8 @@ fn distinct(newest: &BTreeMap<NodeId, &BTreeMap<u16, u128>>, partitions: usize) 
     seen.iter().map(|seen| u8::try_from(seen.len()).unwrap_or(u8::MAX)).collect()
 }
 
-/// Adds what was seen: to the last column if it is too near to be told apart, or equal.
+/// Appends a column, or extends the last column if its counts are equal or it is too narrow to display
+/// separately. A merged column keeps the higher count of each partition.
 fn push(columns: &mut Vec<Column>, at_us: u64, distinct: Vec<u8>, near: impl Fn(u64) -> bool) {
     if let Some(last) = columns.last_mut() {
         last.to_us = at_us;

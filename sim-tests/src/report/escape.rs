@@ -1,9 +1,9 @@
-//! Text that stands in HTML as what it is.
+//! Escapes and truncates text for HTML.
 
 use std::fmt;
 
-/// Writes a text so that no part of it is taken for markup, in content and in
-/// quoted attributes. Control characters, which XML forbids, become U+FFFD.
+/// Displays a string escaped for HTML content and quoted attributes. Newlines and tabs become spaces. Other
+/// control characters, which XML forbids, become U+FFFD.
 pub(super) struct Escaped<'a>(pub(super) &'a str);
 
 impl fmt::Display for Escaped<'_> {
@@ -25,7 +25,7 @@ impl fmt::Display for Escaped<'_> {
     }
 }
 
-/// At most so many characters of a text; what is left out is marked.
+/// Truncates `text` to at most `chars_max` characters. A truncated text ends with an ellipsis.
 pub(super) fn shortened(text: &str, letters_max: usize) -> String {
     if text.chars().count() <= letters_max {
         return text.to_owned();

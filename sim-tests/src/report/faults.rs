@@ -1,4 +1,4 @@
-//! What went wrong by plan: as bars, and in prose.
+//! Shows a run's faults as timeline bars and as a list.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +10,12 @@ use crate::plan::{Fault, FaultClass, Plan};
 use crate::prose::{self, Names};
 use crate::record::{Happening, Outcome};
 
-/// One fault of the plan and what became of it.
+/// A fault, with the times at which it started, first had an effect, and ended.
 pub(super) struct FaultStory<'a> {
-    /// Its index in the plan.
+    /// The fault's index in the plan.
     pub(super) index: usize,
     pub(super) class: FaultClass,
-    /// As it was planned; none if the plan does not have it.
+    /// The planned fault, or `None` if the plan has no fault with this index.
     pub(super) fault: Option<&'a Fault>,
     pub(super) began_us: Option<u64>,
     observed_us: Option<u64>,
@@ -23,12 +23,13 @@ pub(super) struct FaultStory<'a> {
 }
 
 impl FaultStory<'_> {
-    /// When it acted; one that did not end acted until the end of the run.
+    /// Returns the fault's start and end times, or `None` if it was not injected. A fault that never ended
+    /// lasts until `end_us`.
     pub(super) fn span(&self, end_us: u64) -> Option<(u64, u64)> {
         self.began_us.map(|began_us| (began_us, self.ended_us.unwrap_or(end_us)))
     }
 
-    /// Its number and class.
+    /// Returns a short label that consists of the fault's index and class.
     pub(super) fn name(&self) -> String {
         format!("#{} {}", self.index, self.class.name())
     }
@@ -57,7 +58,7 @@ impl FaultStory<'_> {
     }
 }
 
-/// All faults of the plan, and any other that was told of.
+/// Returns the history of every planned fault, and of any other fault that appears in the timeline.
 pub(super) fn collect<'a>(plan: &'a Plan, outcome: &Outcome) -> Vec<FaultStory<'a>> {
     let planned = plan.faults.iter().enumerate();
     let mut stories: BTreeMap<usize, FaultStory<'a>> = planned
@@ -85,7 +86,7 @@ fn new(index: usize, class: FaultClass, fault: Option<&Fault>) -> FaultStory<'_>
     FaultStory { index, class, fault, began_us: None, observed_us: None, ended_us: None }
 }
 
-/// A row for each fault that began.
+/// Draws a timeline row for each fault that was injected.
 pub(super) fn draw(canvas: &mut Canvas, names: &Names, outcome: &Outcome, faults: &[FaultStory<'_>]) {
     canvas.heading("Faults");
     for story in faults {
@@ -113,7 +114,7 @@ pub(super) fn draw(canvas: &mut Canvas, names: &Names, outcome: &Outcome, faults
     }
 }
 
-/// The list in prose.
+/// Renders the HTML section that lists each fault with its timing and effect.
 pub(super) fn section(names: &Names, outcome: &Outcome, faults: &[FaultStory<'_>]) -> String {
     let mut html = String::from("<section>\n<h2>Faults</h2>\n");
     if faults.is_empty() {

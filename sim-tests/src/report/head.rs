@@ -1,4 +1,4 @@
-//! The verdict, and what identifies the run.
+//! Renders the report's header: the verdict, the details that identify the run, and the request counts.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use crate::plan::Plan;
 use crate::prose::{Names, with_names};
 use crate::record::Outcome;
 
-/// A violation's words beyond this are cut.
+/// The length at which a violation's description is truncated.
 const DETAIL_LETTERS_MAX: usize = 4_000;
 
-/// The page's title.
+/// Returns the escaped text of the page's `<title>` element.
 pub(super) fn title(name: &str, plan: &Plan, outcome: &Outcome) -> String {
     let verdict = match &outcome.violation {
         None => "PASSED".to_owned(),
@@ -22,7 +22,8 @@ pub(super) fn title(name: &str, plan: &Plan, outcome: &Outcome) -> String {
     format!("{}, {} level: {verdict}", Escaped(name), plan.level.name())
 }
 
-/// The header. `replay` is the command that runs the same again.
+/// Renders the header. `kicker` is the small line above the heading, and `replay` is the command that
+/// reproduces the run.
 pub(super) fn section(
     name: &str,
     over: &str,
@@ -85,7 +86,8 @@ fn facts(plan: &Plan, outcome: &Outcome, replay: &str) -> String {
     html
 }
 
-/// The calls by ending: as the timeline tells, or as they were counted if it was not kept.
+/// Renders the number of requests with each kind of result. Uses the outcome's counters if the run did not
+/// keep its timeline.
 fn tally(outcome: &Outcome, calls: &[Call<'_>]) -> String {
     let mut counts: BTreeMap<Ending, u64> = BTreeMap::new();
     for call in calls {

@@ -1,15 +1,15 @@
-//! What stands above a page: the run's seed, or the name and the verdict of a drill.
+//! The parts of a report that differ for drills: the heading, the summary of all runs, and the time origin.
 
 use super::escape::Escaped;
 use crate::plan::Plan;
 use crate::record::{Happening, Outcome, Phase};
 
-/// A drill as its page tells it.
+/// The name and the overall verdict of a drill, for display in its report.
 #[derive(Clone, Copy, Debug)]
 pub struct DrillStory<'a> {
-    /// As its file has it.
+    /// The drill's name, as set in its file.
     pub name: &'a str,
-    /// What all of its runs showed, as the command line prints it.
+    /// The combined results of all runs, in the lines that the CLI prints.
     pub verdict: &'a [String],
 }
 
@@ -20,7 +20,7 @@ impl DrillStory<'_> {
     }
 }
 
-/// Name of the run and what stands above it.
+/// Returns the page's heading and the small line above it.
 pub(super) fn names(plan: &Plan, drill: Option<&DrillStory<'_>>) -> (String, String) {
     let seed = format!("Seed {}", plan.seed);
     match drill {
@@ -29,8 +29,8 @@ pub(super) fn names(plan: &Plan, drill: Option<&DrillStory<'_>>) -> (String, Str
     }
 }
 
-/// The same run with times that count from when its users begin, as the times in a drill's file do. What
-/// happened before, while the cluster started, stands at 0.
+/// Returns a copy of `outcome` whose times count from the start of the workload, like the times in a drill
+/// file. Events during cluster startup move to time 0.
 pub(super) fn since_users_began(outcome: &Outcome) -> Outcome {
     let is_begin = |(_, happening): &&(u64, Happening)| *happening == Happening::Phase(Phase::Chaos);
     let began_us = outcome.timeline.iter().find(is_begin).map_or(0, |(at_us, _)| *at_us);

@@ -1,4 +1,4 @@
-//! The last things that happened before an invariant broke.
+//! Renders the last events before an invariant violation.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +12,10 @@ use crate::record::{Happening, Outcome, Shown};
 const ROWS_MAX: usize = 100;
 const LETTERS_MAX: usize = 400;
 
-/// The section, if an invariant broke. Samples and stamps are left out, and so are
-/// probes that show nothing new or nothing of what the violation names.
+/// Renders the table of events that led up to the violation, or returns an empty string if the run passed.
+///
+/// The table omits node samples and write timestamps. It includes a probe only if the probed state changed
+/// and is involved in the violation.
 pub(super) fn section(plan: &Plan, names: &Names, outcome: &Outcome, named: &Named) -> String {
     let Some(violation) = &outcome.violation else { return String::new() };
     let mut known: BTreeMap<(NodeId, SessionId), (&Shown, u128)> = BTreeMap::new();
@@ -49,6 +51,8 @@ pub(super) fn section(plan: &Plan, names: &Names, outcome: &Outcome, named: &Nam
     html
 }
 
+/// Returns whether a probe concerns a session that the violation mentions. If the violation mentions no
+/// session, matches by node instead.
 fn is_named(node: NodeId, session: SessionId, named: &Named) -> bool {
     match named.sessions.is_empty() {
         true => named.nodes.contains(&node),

@@ -1,4 +1,4 @@
-//! What happened to the links between regions, as the faults tell.
+//! Draws the state of the links between regions, derived from the injected faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,9 +10,10 @@ use crate::plan::{Fault, NodeId};
 use crate::prose::Names;
 use crate::record::Outcome;
 
-/// Two regions, the lower index first; the same twice for links inside of one.
+/// Two region indexes, the lower one first. Equal indexes stand for the links within one region.
 type Pair = (usize, usize);
 
+/// A period during which a fault affected the links of a region pair.
 struct LinkSpan {
     span: (u64, u64),
     class: &'static str,
@@ -20,7 +21,7 @@ struct LinkSpan {
     title: String,
 }
 
-/// A row or more for each pair of regions, and for each region inside of which links suffered.
+/// Draws a lane for each pair of regions, and for each region whose internal links had a fault.
 pub(super) fn draw(
     canvas: &mut Canvas,
     names: &Names,
@@ -74,7 +75,7 @@ fn draw_lane(canvas: &mut Canvas, name: &str, spans: &[LinkSpan]) {
     canvas.draw(format_args!("<line class=\"hair\" x1=\"0\" x2=\"100%\" y1=\"{bottom}\" y2=\"{bottom}\"/>"));
 }
 
-/// Which pairs of regions a fault hurts, and how.
+/// Returns the region pairs whose links a fault affects, each with the CSS class and the text of its bar.
 fn suffered(fault: &Fault, places: &Places, names: &Names) -> Vec<(Pair, (&'static str, String))> {
     let (regions, name) = (names.all_regions().len(), |node: &NodeId| names.node(*node));
     match fault {
@@ -102,7 +103,8 @@ fn suffered(fault: &Fault, places: &Places, names: &Names) -> Vec<(Pair, (&'stat
     }
 }
 
-/// Counts, for each pair of regions, how many pairs of nodes are parted.
+/// Returns the region pairs that a network partition affects, and shows for each whether all or only some of
+/// its links are down.
 fn parted(left: &[NodeId], bridge: Option<NodeId>, places: &Places) -> Vec<(Pair, (&'static str, String))> {
     let left: BTreeSet<NodeId> = left.iter().copied().collect();
     let mut counts: BTreeMap<Pair, (u32, u32)> = BTreeMap::new();

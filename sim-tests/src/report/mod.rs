@@ -1,5 +1,5 @@
-//! What happened in a run, as one page of HTML for a person: a timeline of nodes,
-//! links, faults, calls and digests, and the same in words.
+//! Renders a run as a single HTML page. The page has a timeline of the nodes, links, faults, requests and
+//! digests, and also lists the faults and requests as text.
 
 mod axis;
 mod calls;
@@ -35,17 +35,18 @@ use crate::record::Outcome;
 const STYLE: &str = include_str!("style.css");
 const SCRIPT: &str = include_str!("script.js");
 
-/// One page that needs nothing but itself: the style, the drawing and a little
-/// script are in it. The same outcome gives the same bytes. The outcome must
-/// have kept its timeline; without it only the verdict and the plan are told.
-/// Long runs are thinned, so that the page stays below 2 MB. `replay` is the
-/// command that runs the same again.
+/// Renders a run as a self-contained HTML page, with inline styles, SVG and script. `replay` is the command
+/// that reproduces the run.
+///
+/// The same outcome always produces the same bytes. If the run did not keep its timeline, the page shows only
+/// the verdict and the plan. Long runs are downsampled to keep the page below 2 MB.
 #[must_use]
 pub fn page(plan: &Plan, outcome: &Outcome, replay: &str) -> String {
     whole(plan, outcome, replay, None)
 }
 
-/// The same for one run of a drill, in the drill's own time.
+/// Renders one run of a drill, together with the verdict of all its runs. Times count from the start of the
+/// workload, as they do in the drill file.
 #[must_use]
 pub fn drill_page(plan: &Plan, outcome: &Outcome, replay: &str, drill: &DrillStory<'_>) -> String {
     whole(plan, &heading::since_users_began(outcome), replay, Some(drill))

@@ -1,11 +1,12 @@
-//! What a violation speaks of.
+//! Extracts the sessions, nodes and operations that a violation mentions, so that the report can highlight
+//! them.
 
 use std::collections::BTreeSet;
 
 use crate::plan::{NodeId, SessionId};
 use crate::record::Outcome;
 
-/// The sessions, nodes and operations that the violation's words name.
+/// The sessions, nodes and operations that a violation's message mentions.
 #[derive(Default)]
 pub(super) struct Named {
     pub(super) sessions: BTreeSet<SessionId>,

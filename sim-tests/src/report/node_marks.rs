@@ -1,4 +1,5 @@
-//! What befell a node besides its state: lost disks, clocks that are off, poison.
+//! Draws the annotations on a node's lane: disk losses, clock offsets, invalid log entries and fencing
+//! failures.
 
 use super::canvas::{Canvas, Look};
 use super::time::{Scale, spoken, spoken_offset};
@@ -7,10 +8,11 @@ use crate::plan::{NodeId, Plan};
 use crate::prose;
 use crate::record::Happening;
 
-/// Marks of one kind that are closer than this are one, in millionths of the width.
+/// The minimum distance between identical symbols, in millionths of the timeline's width. Closer symbols are
+/// merged.
 const APART_PPM: u64 = 4_000;
 
-/// How far a node's clock is off at the start, if it is.
+/// Returns a label with the node's initial clock offset, or an empty string if the offset is zero.
 pub(super) fn offset_at_start(plan: &Plan, node: NodeId) -> String {
     let offset_ms = plan.shape.clock_offsets_ms.get(usize::from(node.0)).copied().unwrap_or(0);
     if offset_ms == 0 { String::new() } else { format!("clock {}", spoken_offset(offset_ms)) }
@@ -23,7 +25,8 @@ struct Mark {
     count: u64,
 }
 
-/// Symbols on a node's lane; those that would hide each other become one.
+/// Draws a symbol for each notable event on a node's lane. Identical events that would overlap share one
+/// symbol.
 pub(super) fn draw(canvas: &mut Canvas, parts: &Parts<'_>, node: NodeId, y: u32) {
     let mut marks: Vec<Mark> = Vec::new();
     for (at_us, happening) in &parts.outcome.timeline {
@@ -52,13 +55,13 @@ fn symbol_of(happening: &Happening, of: NodeId) -> Option<&'static str> {
     }
 }
 
-/// How far a clock is off, in steps of what is permitted.
+/// The size of a clock offset, relative to the permitted offset.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Drift {
     Small,
-    /// More than half of what is permitted.
+    /// More than half of the permitted offset.
     Large,
-    /// More than is permitted.
+    /// More than the permitted offset.
     Forbidden,
 }
 
@@ -71,9 +74,11 @@ fn drift(plan: &Plan, offset_ms: i64) -> Drift {
     }
 }
 
-/// A thin strip under the lane wherever the clock was off by much.
+/// Draws a thin bar under a node's lane for each period in which its clock was off by more than half of the
+/// permitted offset.
 pub(super) fn draw_clock(canvas: &mut Canvas, parts: &Parts<'_>, node: NodeId, y: u32) {
     let name = parts.names.node(node);
+    // The period's start time, its severity, and its largest offset in milliseconds.
     let mut open: Option<(u64, Drift, i64)> = None;
     for (at_us, happening) in &parts.outcome.timeline {
         let Happening::Sampled { node: of, sample } = happening else { continue };

@@ -1,4 +1,4 @@
-//! How each node stood: a lane each, region by region.
+//! Draws each node's state over time, with one lane per node, grouped by region.
 
 use super::canvas::{Canvas, Label, Look};
 use super::node_marks;
@@ -8,17 +8,17 @@ use super::words;
 use crate::plan::NodeId;
 use crate::record::{Happening, NodeState, Outcome};
 
-/// More than this, and spans too short to be seen are joined.
+/// The number of spans in a lane above which short spans are merged.
 const SPANS_MAX: usize = 300;
 const LANE_PX: u32 = 22;
 
-/// A node's state over a span of time.
+/// A period during which a node stayed in one state.
 struct StateSpan {
     span: (u64, u64),
     state: NodeState,
 }
 
-/// A heading a region and a lane a node.
+/// Draws a heading for each region, followed by a lane for each of its nodes.
 pub(super) fn draw(canvas: &mut Canvas, parts: &Parts<'_>) {
     let regions = parts.places.all().map(|(_, region)| region + 1).max().unwrap_or(0);
     for region in 0..regions.max(parts.plan.shape.regions.len()) {
@@ -64,7 +64,8 @@ fn spans(outcome: &Outcome, node: NodeId) -> Vec<StateSpan> {
     if spans.len() > SPANS_MAX { coarse(spans, outcome.simulated_us / SPANS_MAX as u64) } else { spans }
 }
 
-/// Joins spans until none is shorter than is told; the worst state of each stands for it.
+/// Merges each span that is shorter than `shortest_us` with the spans that follow it. A merged span has the
+/// worst state of its parts.
 fn coarse(spans: Vec<StateSpan>, shortest_us: u64) -> Vec<StateSpan> {
     let mut joined: Vec<StateSpan> = Vec::new();
     for next in spans {

@@ -1,4 +1,4 @@
-//! The calls as ticks, a lane for each client.
+//! Draws the requests on the timeline, with one lane per client.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,11 @@ use super::named::Named;
 use crate::plan::Plan;
 use crate::prose::Names;
 
-/// More calls than this are not drawn.
+/// The maximum number of requests that the timeline shows.
 const CALLS_MAX: usize = 1_500;
 const LANE_PX: u32 = 20;
 
-/// A lane for each client, and one for the calls of the liveness phase.
+/// Draws a lane for each client, and one for the requests of the liveness phase.
 pub(super) fn draw(canvas: &mut Canvas, plan: &Plan, names: &Names, calls: &[Call<'_>], named: &Named) {
     let drawn = chosen(calls, named, CALLS_MAX);
     if drawn.len() < calls.len() {
@@ -22,6 +22,7 @@ pub(super) fn draw(canvas: &mut Canvas, plan: &Plan, names: &Names, calls: &[Cal
     }
     let mut lanes: BTreeMap<u32, Vec<&Call<'_>>> = BTreeMap::new();
     for call in drawn {
+        // Liveness checks have no client. Their key sorts last, and cannot be a client number.
         let lane = call.planned.map_or(u32::MAX, |planned| u32::from(planned.client));
         lanes.entry(lane).or_default().push(call);
     }
@@ -41,6 +42,7 @@ fn draw_lane(canvas: &mut Canvas, top: u32, calls: &[&Call<'_>], names: &Names, 
     for call in calls {
         let (name, title) = (call.ending().name(), call.title(names));
         let end_us = call.answer.map_or(call.sent_us, |(at_us, _)| at_us);
+        // Draw the latency as a bar only if the bar is wide enough to see.
         if canvas.scale.ppm(end_us) - canvas.scale.ppm(call.sent_us) > 3_000 {
             let class = format!("wait wait-{name}");
             canvas.bar(

@@ -1,18 +1,20 @@
-//! Which region each node is in, those that faults added included.
+//! Maps each node to its region, including the nodes that faults added.
 
 use std::collections::BTreeMap;
 
 use crate::plan::{Fault, NodeId, Plan};
 use crate::record::{Happening, Outcome};
 
-/// The nodes that were seen, and the index of each one's region.
+/// The region index of every node that appeared in a run.
 pub(super) struct Places {
     regions: BTreeMap<NodeId, usize>,
 }
 
 impl Places {
-    /// A node that the shape does not have is in the region of the fault that
-    /// last began or ended before it was first seen, if that fault adds nodes.
+    /// Builds the mapping from the plan and the timeline.
+    ///
+    /// The timeline does not record the region of an added node. Such a node is assigned to the region of the
+    /// last node-adding fault that started or ended before the node appeared.
     pub(super) fn new(plan: &Plan, outcome: &Outcome) -> Self {
         let mut regions: BTreeMap<NodeId, usize> = plan.shape.placed().collect();
         let mut adds_to = None;
@@ -31,12 +33,12 @@ impl Places {
         Self { regions }
     }
 
-    /// Every node with the index of its region.
+    /// Iterates over all nodes, each with the index of its region.
     pub(super) fn all(&self) -> impl Iterator<Item = (NodeId, usize)> {
         self.regions.iter().map(|(node, region)| (*node, *region))
     }
 
-    /// The index of a node's region.
+    /// Returns the index of a node's region, or 0 if the node is unknown.
     pub(super) fn region_of(&self, node: NodeId) -> usize {
         self.regions.get(&node).copied().unwrap_or(0)
     }

@@ -1,4 +1,4 @@
-//! The calls as a table that can be filtered.
+//! Renders the requests as a filterable HTML table.
 
 use std::collections::BTreeSet;
 
@@ -9,12 +9,12 @@ use super::time::spoken;
 use crate::plan::{Plan, SessionId};
 use crate::prose::{self, Names};
 
-/// More calls than this are not listed.
+/// The maximum number of requests that the table lists.
 const ROWS_MAX: usize = 1_200;
 const ANSWER_LETTERS_MAX: usize = 300;
 
-/// The section with the filters and the table. If the violation names a
-/// session, its calls are what a reader sees first.
+/// Renders the request table and its filters. If the violation mentions a session, the table is initially
+/// filtered to that session.
 pub(super) fn section(plan: &Plan, names: &Names, calls: &[Call<'_>], named: &Named) -> String {
     let rows = chosen(calls, named, ROWS_MAX);
     let mut html = String::from("<section>\n<h2>Requests</h2>\n");

@@ -1,10 +1,11 @@
-//! What faults act on, as short as a label must be.
+//! Formats the target of a fault as a short label.
 
 use super::time::spoken_offset;
 use crate::plan::Fault;
 use crate::prose::Names;
 
-/// What a fault acts on, in a few letters for the label of a row.
+/// Returns a short description of the nodes, region or amount that a fault applies to, for use in a row
+/// label.
 pub(super) fn target(fault: &Fault, names: &Names) -> String {
     let name = |node| names.node(node);
     match fault {

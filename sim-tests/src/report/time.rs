@@ -1,31 +1,31 @@
-//! Simulated time: where it lies on the axis, and how it reads.
+//! Converts simulated times to positions on the timeline and to readable text.
 
 use crate::record::Outcome;
 
-/// Maps simulated time to the horizontal place in the timeline, in percent, so
-/// that the timeline can be stretched without stretching its letters.
+/// Maps simulated time to a horizontal position on the timeline. Positions are percentages, so zooming
+/// stretches the chart but not its text.
 #[derive(Clone, Copy)]
 pub(super) struct Scale {
     end_us: u64,
 }
 
-/// The place of words beside a moment.
+/// The position of a label next to a point in time.
 pub(super) struct Flag {
-    /// Left and right, in millionths of the width.
+    /// The label's left and right edges, in millionths of the timeline's width.
     pub(super) edges: (u64, u64),
-    /// It stands left of its moment.
+    /// Whether the label is to the left of its point in time, instead of to the right.
     pub(super) turned: bool,
 }
 
-/// The timeline's width unless stretched, in pixels; only to judge whether letters fit.
+/// The timeline's width at the default zoom, in pixels. It is used only to estimate whether text fits.
 const WIDTH_PX: u64 = 980;
 /// The timeline's width in a narrow window, in pixels.
 const NARROW_PX: u64 = 680;
-/// The narrowest bar that is still seen, in millionths of the width.
+/// The minimum width that keeps a bar visible, in millionths of the timeline's width.
 const NARROWEST_PPM: u64 = 1_500;
 
 impl Scale {
-    /// The whole run, and a little room at its end.
+    /// Creates a scale that covers the whole run, plus a 1% margin at the end.
     pub(super) fn new(outcome: &Outcome) -> Self {
         let last_us = outcome.timeline.last().map_or(0, |(at_us, _)| *at_us);
         let broken_us = outcome.violation.as_ref().map_or(0, |violation| violation.at_us);
@@ -33,35 +33,35 @@ impl Scale {
         Self { end_us: end_us.saturating_add(end_us / 100) }
     }
 
-    /// The right edge, in microseconds.
+    /// Returns the time at the timeline's right edge, in microseconds.
     pub(super) fn end_us(self) -> u64 {
         self.end_us
     }
 
-    /// In millionths of the width.
+    /// Returns the position of a time, in millionths of the timeline's width.
     pub(super) fn ppm(self, at_us: u64) -> u64 {
         let ppm = u128::from(at_us.min(self.end_us)) * 1_000_000 / u128::from(self.end_us);
         u64::try_from(ppm).unwrap_or(1_000_000)
     }
 
-    /// The place of a moment, such as `12.345%`.
+    /// Returns the position of a time as an SVG coordinate, such as `12.345%`.
     pub(super) fn x(self, at_us: u64) -> String {
         percent(self.ppm(at_us))
     }
 
-    /// The width of a span; never so narrow that it is not seen.
+    /// Returns the width of a time span as an SVG percentage, at least wide enough to be visible.
     pub(super) fn width(self, from_us: u64, to_us: u64) -> String {
         percent((self.ppm(to_us).saturating_sub(self.ppm(from_us))).max(NARROWEST_PPM))
     }
 
-    /// Whether a small label fits into a span of the unstretched timeline.
+    /// Returns whether a small label fits in a time span at the default zoom.
     pub(super) fn fits(self, from_us: u64, to_us: u64, label: &str) -> bool {
         let room = self.ppm(to_us).saturating_sub(self.ppm(from_us));
         Self::label_ppm(label) <= room
     }
 
-    /// Where a flag's edges are if it stands beside a moment, and whether it stands left of it, since
-    /// right of it there is no room.
+    /// Positions a label to the right of a point in time, or to the left if it would cross the timeline's
+    /// right edge.
     pub(super) fn flag(self, at_us: u64, words: &str) -> Flag {
         let (at, width) = (self.ppm(at_us), Self::flag_ppm(words));
         if at + width > 1_000_000 {
@@ -70,25 +70,25 @@ impl Scale {
         Flag { edges: (at, at + width), turned: false }
     }
 
-    /// How wide a flag is at most, in millionths of the width: its letters are bold, and it must
-    /// keep clear of others in a narrow window too.
+    /// Returns an upper bound for a marker label's width, in millionths of the timeline's width. The bound
+    /// allows for bold text and a narrow window.
     fn flag_ppm(words: &str) -> u64 {
         (words.chars().count() as u64 * 8 + 10) * 1_000_000 / NARROW_PX
     }
 
-    /// About how wide a small label is, in millionths of the width.
+    /// Estimates the width of a small label, in millionths of the timeline's width.
     pub(super) fn label_ppm(label: &str) -> u64 {
         (label.chars().count() as u64 * 6 + 10) * 1_000_000 / WIDTH_PX
     }
 }
 
-/// Millionths as a percentage.
+/// Formats a value in millionths as a percentage with up to three decimals.
 pub(super) fn percent(ppm: u64) -> String {
     let (whole, rest) = (ppm / 10_000, ppm % 10_000 / 10);
     if rest == 0 { format!("{whole}%") } else { format!("{whole}.{rest:03}%") }
 }
 
-/// A moment or a duration for a reader: `850 ms`, `12.345 s`, `4 min 12.5 s`, `6 h 0 min`.
+/// Formats a time or duration, such as `850 ms`, `12.345 s`, `4 min 12.5 s` or `6 h 0 min`.
 pub(super) fn spoken(us: u64) -> String {
     let (ms, seconds) = (us / 1_000, us / 1_000_000);
     match seconds {
@@ -101,13 +101,13 @@ pub(super) fn spoken(us: u64) -> String {
     }
 }
 
-/// A number with its thousandths, without idle zeros.
+/// Formats a number with up to three decimals, without trailing zeros.
 fn trimmed(whole: u64, thousandths: u64) -> String {
     let number = format!("{whole}.{thousandths:03}");
     number.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// A signed offset in milliseconds for a reader.
+/// Formats an offset with its sign, such as `+250 ms`.
 pub(super) fn spoken_offset(ms: i64) -> String {
     let sign = if ms < 0 { '−' } else { '+' };
     format!("{sign}{}", spoken(ms.unsigned_abs().saturating_mul(1_000)))

@@ -1,4 +1,4 @@
-//! The timeline: everything over time, in one drawing.
+//! Assembles the timeline, which shows all of a run's activity in one chart.
 
 use super::calls::{Call, Ending};
 use super::canvas::{Canvas, LABELS_PX};
@@ -11,10 +11,10 @@ use crate::plan::Plan;
 use crate::prose::Names;
 use crate::record::{NodeState, Outcome};
 
-/// Patterns and symbols: colour is never the only mark.
+/// The SVG patterns and symbols, which ensure that no information is conveyed by color only.
 const SYMBOLS: &str = include_str!("symbols.svg");
 
-/// What the drawing is made from.
+/// The data from which the timeline is drawn.
 pub(super) struct Parts<'a> {
     pub(super) plan: &'a Plan,
     pub(super) outcome: &'a Outcome,
@@ -25,7 +25,7 @@ pub(super) struct Parts<'a> {
     pub(super) calls: &'a [Call<'a>],
 }
 
-/// The section with the drawing, its legend and the buttons that stretch it.
+/// Renders the timeline section: the chart, its legend and the zoom buttons.
 pub(super) fn section(parts: &Parts<'_>) -> String {
     let scale = Scale::new(parts.outcome);
     let mut canvas = Canvas::new(scale);
@@ -115,6 +115,7 @@ fn legend() -> String {
     html
 }
 
+/// Opens a paragraph of the legend with a name and its color swatches. The caller closes the paragraph.
 fn group(html: &mut String, name: &str, items: &[(String, &str)]) {
     html.push_str(&format!("<p><b>{name}</b>"));
     for (class, text) in items {

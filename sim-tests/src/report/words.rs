@@ -1,8 +1,8 @@
-//! Words for states and invariants.
+//! Display text for node states and invariants.
 
 use crate::record::NodeState;
 
-/// The text that the page shows for a state.
+/// Returns the text that the report shows for a node state.
 pub(super) fn state_label(state: NodeState) -> &'static str {
     match state {
         NodeState::Up => "up",
@@ -14,7 +14,7 @@ pub(super) fn state_label(state: NodeState) -> &'static str {
     }
 }
 
-/// A state's class in the style sheet.
+/// Returns the name that identifies a node state in CSS classes.
 pub(super) fn state(state: NodeState) -> &'static str {
     match state {
         NodeState::Up => "up",
@@ -26,7 +26,7 @@ pub(super) fn state(state: NodeState) -> &'static str {
     }
 }
 
-/// What an invariant says, by its id.
+/// Returns a one-line description of the invariant with the given ID, such as `I6`.
 pub(super) fn invariant(id: &str) -> &'static str {
     match id {
         "I1" => "Convergence: replicas that have the same writes are identical",

@@ -1,8 +1,9 @@
-//! Users whose next request lands in another region, sooner than replication does.
+//! A user's next request reaches another region before the session has replicated there.
 //!
-//! Each logs in, or is given another id, in one region and goes on at once in another one, which
-//! cannot know it yet. Nobody is told that there is no such session, though crowds show ids that
-//! nobody made, and a region is cut off for a while: then it cannot be told.
+//! Each user creates a session or rotates its ID in one region, and immediately continues in another region,
+//! which cannot know the ID yet. No node may report such a session as not found. That also applies during a
+//! flood of requests with unknown IDs, and during a network partition, when a node cannot tell whether the
+//! session exists.
 
 use super::story::Story;
 use super::{Scenario, Scene};
@@ -17,7 +18,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const ROUNDS: u64 = 24;
 
-/// As long as the creation of a session takes at most, and sooner than replication.
+/// The delay before a user's next request: long enough for the previous request to complete, but shorter than
+/// the replication lag.
 const AT_ONCE_MS: std::ops::Range<u64> = 10..18;
 
 fn plan(seed: u64, level: Level) -> Plan {
@@ -39,7 +41,7 @@ fn plan(seed: u64, level: Level) -> Plan {
         };
         let next_ms = born_ms + story.draw(AT_ONCE_MS);
         story.at_ms(next_ms).client_asks(elsewhere, session, action, level);
-        // By the new id, which no other region knows yet.
+        // Rotate the ID, then present the new ID in a region that does not know it yet.
         let rotated_ms = born_ms + 1_000;
         story.at_ms(rotated_ms).client_asks(
             user,

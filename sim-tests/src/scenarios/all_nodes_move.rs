@@ -1,7 +1,7 @@
-//! All nodes come back at other addresses.
+//! All nodes restart at new addresses.
 //!
-//! What each has on its disk of where the others are is out of date. They find each other
-//! through the seeds, whose new addresses are in their files.
+//! The peer addresses on every node's disk are then out of date. The nodes must find each other through the
+//! seed nodes, whose new addresses are in the configuration files.
 
 use super::story::Story;
 use super::{Scenario, Scene};

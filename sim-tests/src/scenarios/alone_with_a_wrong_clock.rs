@@ -1,8 +1,8 @@
-//! A node starts while nobody else can be reached, by a clock that is far ahead.
+//! An isolated node starts with a clock that is far ahead.
 //!
-//! It waits for its peers in vain and goes on, so that what it writes then is stamped ahead, and
-//! the others hold it back until it is due. Then they see each other again and the clock is set right:
-//! from now on its writes are stamped by that clock, and reach the others at once.
+//! The node gives up waiting for its peers and accepts writes. These writes get future timestamps, so the
+//! other nodes defer them. Then the network partition heals and the clock is corrected. New writes must get
+//! timestamps from the corrected clock, and replicate immediately.
 
 use super::story::Story;
 use super::{Scenario, Scene};

@@ -1,8 +1,7 @@
-//! Two halves, and one node that sees both.
+//! A network partition splits the cluster in half, but one node can reach both sides.
 //!
-//! The nodes fall into two halves that do not see each other; one node sees them
-//! all. Whatever it relays must be whole and in order, nobody may take its view
-//! for everybody's, and after the heal all replicas are equal.
+//! Everything that this node relays must arrive complete and in order. No node may assume that the others
+//! have the same connectivity as the bridge. After the partition heals, all replicas must converge.
 
 use super::story::Story;
 use super::{Scenario, Scene};

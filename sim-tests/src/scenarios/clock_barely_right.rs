@@ -1,9 +1,9 @@
-//! A clock that was wrong comes back to where it had been: barely within the limit.
+//! A wrong clock returns to an offset that is just within the limit.
 //!
-//! One node's clock is ahead of all others by almost as much as clocks may differ. It jumps, is
-//! noticed, and comes back. That it must be well within the limit to be trusted again keeps
-//! a clock from flapping; but one that stays barely within it is right, and its node must
-//! not stay shut out for ever.
+//! One node's clock is ahead of all others by almost the permitted offset. The clock jumps, the jump is
+//! detected, and the clock returns. To prevent flapping, a clock is normally trusted again only when it is
+//! well within the limit. However, a clock that stays just within the limit is valid, so its node must not be
+//! excluded permanently.
 
 use super::story::Story;
 use super::{Scenario, Scene};
@@ -15,7 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     scene: Scene::Drawn(plan),
 };
 
-/// Ahead of the middle, of 500 ms that are allowed.
+/// How far the node's clock is ahead of the other clocks. The permitted offset is 500 ms.
 const AHEAD_MS: i64 = 460;
 
 fn plan(seed: u64, level: Level) -> Plan {

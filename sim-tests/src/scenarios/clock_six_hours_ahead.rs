@@ -1,8 +1,8 @@
-//! A node's clock jumps six hours ahead, and back again.
+//! A node's clock jumps six hours ahead, and later jumps back.
 //!
-//! Its stamps lie in the future: peers hold them back and keep their own clocks.
-//! The node itself must notice, and refuse rather than let every session expire.
-//! After the heal no session has lost a minute of its life, and none lives longer.
+//! The node's timestamps are in the future, so its peers must defer those writes without advancing their own
+//! clocks. The node must detect the jump and reject requests, instead of expiring every session. Afterward,
+//! no session's lifetime may be shorter or longer than before.
 
 use super::story::Story;
 use super::{Scenario, Scene};

@@ -1,9 +1,9 @@
-//! A record that is damaged on the one disk that still holds it.
+//! A record becomes corrupt on the only disk that still stores it.
 //!
-//! Sessions live for a short time. A node has no power while all of them end, and the
-//! others drop them for good. When it comes back it sees nobody, so it drops nothing. A bit of one
-//! record on its disk flips, which it notices when users ask for their sessions. Nobody
-//! can give it that record, and nobody need to: the others have had it and dropped it.
+//! One node is powered off while short-lived sessions expire and the other nodes delete them. The node
+//! restarts in isolation, so it deletes nothing. Then a bit flips in one of its records, which the node
+//! detects when users read their sessions. No peer can repair the record. The node must not wait for a
+//! repair, because its peers have already deleted the record.
 
 use super::story::Story;
 use super::{Scenario, Scene};
@@ -23,7 +23,7 @@ const FLIPPED_MS: u64 = 36_000;
 const READ_MS: u64 = 46_000;
 const HEALED_MS: u64 = 50_000;
 
-/// Enough to meet each replica of the region.
+/// The number of reads of each session, which is enough to reach every replica in the region.
 const READS: u64 = 4;
 
 fn plan(seed: u64, level: Level) -> Plan {

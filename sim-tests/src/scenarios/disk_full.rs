@@ -1,8 +1,8 @@
-//! Disks are full, in one region after the other.
+//! One node in each region runs out of disk space, one region at a time.
 //!
-//! A node whose disk takes no more acknowledges nothing and says that it is not
-//! ready; its neighbours take the calls. With room again it starts from what it
-//! had synced and catches up.
+//! A node with a full disk must acknowledge no writes and report that it is not ready, so that its neighbors
+//! serve the requests. When space is available again, the node restarts from the data that it had synced, and
+//! catches up.
 
 use super::story::Story;
 use super::{Scenario, Scene};

@@ -1,11 +1,13 @@
-//! Nodes that hand over what they hold, forget it, and get it back.
+//! Nodes hand over their partitions, delete them, and later receive them again.
 //!
-//! Each region has one replica of a partition. A node is drained for so long that it drops what the
-//! others have taken over, and then takes part again: it must fetch all of it anew, and number its writes
-//! on from the last one. Later it is drained again with one of another region, and both are to come
-//! back. The other one does nothing for a while, so that the change takes long. Meanwhile users of the
-//! region write, and the node must keep what is about to be its own again: right after the change
-//! they ask it for what they wrote.
+//! Each region has one replica of each partition. A node is drained for long enough to delete the data that
+//! it handed over, and then returns to service. It must fetch all of that data again, and continue its
+//! sequence numbers where they left off.
+//!
+//! Later, the node is drained again together with a node of another region, and both return to service. The
+//! other node is paused, which prolongs the rebalancing. Meanwhile, users write to the first node's region.
+//! The first node must keep the writes for the partitions that it is about to regain, because the users read
+//! them right after the rebalancing.
 
 use super::story::Story;
 use super::{Scenario, Scene};
@@ -19,14 +21,14 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 const SESSIONS: usize = 16;
-/// When the node of the other region goes on, and the change can end.
+/// The time at which the paused node resumes, which lets the rebalancing finish.
 const CHANGED_MS: u64 = 40_000;
 
 fn plan(seed: u64, level: Level) -> Plan {
     let mut story = Story::new(SCENARIO.name, seed, level);
     let settings = story.settings();
     (settings.replicas_per_region, settings.partition_count) = (1, 8);
-    // What is handed over is dropped soon after.
+    // Frequent checkpoints make a node delete its data soon after the handover.
     settings.checkpoint_interval_ms = 300;
     let region = story.any_region();
     let (node, there) = (story.any_node_of(region), story.another_region(region));

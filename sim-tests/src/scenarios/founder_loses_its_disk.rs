@@ -1,8 +1,8 @@
-//! The first node loses its disk.
+//! The bootstrap node loses its disk.
 //!
-//! Its file still says that it founds the cluster. It asks the others, or hears the leader call,
-//! and is told that its name belongs to another disk. Were it to found a second cluster, it would
-//! deny every session that is live.
+//! The node's configuration still tells it to bootstrap the cluster. It must learn, from the other nodes or
+//! from the Raft leader's messages, that its name belongs to a different disk. If it bootstrapped a second
+//! cluster, it would report every live session as not found.
 
 use super::story::Story;
 use super::{Scenario, Scene};

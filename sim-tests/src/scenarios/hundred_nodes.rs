@@ -1,4 +1,5 @@
-//! The largest cluster that is simulated: five regions of 20 nodes. The full level, with TLS on each link, has 2 in each.
+//! The largest simulated cluster, with five regions of 20 nodes. The full level runs TLS on every link, so it
+//! has only two nodes per region.
 
 use super::story::Story;
 use super::{Scenario, Scene};

@@ -1,7 +1,8 @@
-//! Web requests that save a session after its logout, by the protocol of Redis.
+//! Web requests save a session over the Redis protocol after its logout.
 //!
-//! With Redis the session is back then, its user included. Here browsers of all regions play the race again
-//! and again, while regions are cut off now and then; in the end no session is back in any region.
+//! In Redis, such a stale write resurrects the session, including its login. In this scenario, browsers in
+//! all regions repeat that race many times, while regions are occasionally partitioned. No session may be
+//! resurrected in any region.
 
 use super::story::Story;
 use super::{Scenario, Scene};

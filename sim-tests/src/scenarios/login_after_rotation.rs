@@ -1,9 +1,8 @@
-//! A user logs in while earlier ids of the session are still accepted.
+//! A user logs in while earlier IDs of the session are still accepted.
 //!
-//! A routine rotation leaves the id before it a grace, for requests that are on their way. Then the user
-//! logs in, which gives the session a new id and leaves no grace: whoever had taken
-//! an earlier id must not have the session of a logged-in user. Not even the session's first id is taken
-//! any more, though the grace that the routine rotation gave it would last for long.
+//! A routine rotation gives the previous ID a grace period, for requests that are in flight. Then the user
+//! logs in, which rotates the ID without a grace period, so that a stolen ID cannot access the logged-in
+//! session. The original ID must then be rejected too, although its grace period has not ended.
 
 use super::story::Story;
 use super::{Scenario, Scene};

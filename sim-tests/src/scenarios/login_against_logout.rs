@@ -1,9 +1,8 @@
-//! A user logs in in one region while being logged out everywhere in another.
+//! A user logs in in one region, concurrently with a global logout in another region.
 //!
-//! The two regions do not see each other. In one the user is logged out everywhere,
-//! with one write; in the other the same user logs in, within milliseconds and in
-//! sessions that the first region has never heard of. Once they meet, no session
-//! is live whose login did not know of the logout.
+//! A network partition separates the two regions. One region accepts the global logout. In the other region,
+//! the same principal logs in to a session that the first region has never seen. After the partition heals,
+//! no session may be live whose login had not seen the logout.
 
 use super::story::Story;
 use super::{Scenario, Scene};
@@ -25,7 +24,7 @@ fn plan(seed: u64, level: Level) -> Plan {
     story.users_work_throughout();
     story.between_s(8..10).for_s(25..35).goes_wrong(Fault::RegionCut { region: here, cut });
     for race in 0..RACES {
-        // Principals that nobody else logs in as.
+        // The background workload never logs in as these principals.
         let principal = 100 + race as u8;
         let session = story.session_of(there);
         let (leaver, user) = (story.any_client_of(here), story.any_client_of(there));

@@ -1,9 +1,8 @@
-//! A user logs out in one region while the same session is used in another.
+//! A user logs out in one region while the same session is in use in another region.
 //!
-//! The two regions do not see each other. In one the session is ended, within
-//! milliseconds and then for as long as the cut lasts it is touched and changed in
-//! the other. Once they meet, the session is ended everywhere: no touch, no
-//! change and no retry brings it back.
+//! A network partition separates the two regions. One region revokes the session. The other region changes it
+//! within milliseconds of the revocation, and continues to touch it. After the partition heals, the session
+//! must be revoked everywhere: no touch, write or retry may resurrect it.
 
 use super::story::Story;
 use super::{Scenario, Scene};

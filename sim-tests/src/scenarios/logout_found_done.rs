@@ -1,10 +1,9 @@
-//! Logouts that find their work done, by a replica that is ahead of the rest of its region.
+//! A logout is repeated at a replica that learned of the first logout before the rest of its region.
 //!
-//! The messages of one node to one node of another region wait again and again for a
-//! moment. A user logs out in the first region. A user of the other region asks all
-//! replicas right after, which brings the end of the session to the replica that asks. There
-//! the user logs out, too. The replica finds that done, and gives a receipt of the first
-//! logout: it counts no replica that has not heard of it.
+//! In each round, a link between two regions stalls briefly, and a user logs out in the first region. A
+//! client in the second region immediately reads from all replicas, so read repair brings the revocation to
+//! the replica that serves the read. The client then repeats the logout at that replica, which returns a
+//! receipt for the first logout. The receipt must not count any replica that has not applied the logout.
 
 use super::story::Story;
 use super::{Scenario, Scene};
@@ -19,7 +18,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const ROUNDS: u64 = 12;
 
-/// Calls go to the three replicas of a region in turn: after these it is the first one's again.
+/// The number of reads between the read repair and the repeated logout. Requests go to a region's three
+/// replicas in turn, so the logout then reaches the repaired replica.
 const READS_BETWEEN: u64 = 2;
 
 fn plan(seed: u64, level: Level) -> Plan {

@@ -1,10 +1,9 @@
-//! A hundred sessions, each ended while others save, touch, log in and log out.
+//! Many sessions are each revoked concurrently with other requests.
 //!
-//! Every round has a session of its own. A user ends it; within the time that a message
-//! takes, before or after, others in the same region or in another one change it, use
-//! it, give it another id, log in to it and log its principal out everywhere. Some go on
-//! for a while, one of them by an earlier id. Now and then a region is cut off, so that the race is decided only when they meet. No
-//! session comes back, in any round.
+//! Each round revokes its own session. Within one message delay of the revocation, clients in the same or
+//! another region write to the session, touch it, rotate its ID, log in, and log its principal out globally.
+//! More requests follow for a few seconds, one of them with an earlier ID. Occasional network partitions
+//! delay the outcome of a race until they heal. No session may be resurrected.
 
 use super::story::Story;
 use super::{Scenario, Scene};
@@ -20,11 +19,14 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const CLIENTS: u16 = 24;
 const FIRST_MS: u64 = 6_000;
 const LAST_MS: u64 = 52_000;
-/// A use is sent if the last one is older than a twentieth of this: that of a round is.
+/// The idle timeout. A node skips a touch that would move the idle deadline by less than a twentieth of it,
+/// so it is short enough for every round's touches to take effect.
 const IDLE_MS: u64 = 70_000;
-/// As long as a message may take between regions.
+/// The maximum distance in time between a logout and a racing request. It equals the maximum latency between
+/// regions.
 const NEAR_MS: u64 = 60;
-/// Over before the last calls of a round.
+/// The grace period of a racing rotation, which is short enough to end while a round's later requests are
+/// still being sent.
 const GRACE_MS: u32 = 1_000;
 const CUTS: u64 = 4;
 

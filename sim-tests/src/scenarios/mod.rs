@@ -1,4 +1,5 @@
-//! Named scenes. The scene is fixed; the seed draws times, targets and operations.
+//! Named scenarios. A scenario fixes a sequence of events, and the seed chooses the times, targets and
+//! requests.
 
 mod ahead_of_replication;
 mod all_nodes_move;
@@ -48,27 +49,28 @@ pub use found::{FOUND, Found};
 use crate::names::{Unknown, find_in};
 use crate::plan::{Level, PLAN_VERSION, Plan};
 
-/// A scene with a name.
+/// A named sequence of simulated events, from which plans are generated.
 #[derive(Clone, Copy, Debug)]
 pub struct Scenario {
-    /// Its name on a command line.
+    /// The name that selects this scenario on the command line.
     pub name: &'static str,
-    /// What happens and what must hold.
+    /// A summary of what happens in the scenario and what must remain true.
     pub sentence: &'static str,
-    /// Where its plans come from.
+    /// The generator or the stored JSON that supplies the scenario's plans.
     pub scene: Scene,
 }
 
-/// Where the plans of a scenario come from.
+/// The source of a scenario's plans.
 #[derive(Clone, Copy, Debug)]
 pub enum Scene {
-    /// A seed draws what the scene leaves open.
+    /// A function that generates the plan from a seed and a level.
     Drawn(fn(u64, Level) -> Plan),
-    /// A plan that once failed, as JSON; a seed draws only what the run itself draws.
+    /// The JSON of a plan that once failed. The plan is fixed, so the seed affects only the randomness during
+    /// the run.
     Stored(&'static str),
 }
 
-/// A stored plan that cannot be read.
+/// The error for a scenario whose stored plan cannot be parsed.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read the saved plan of scenario {name}: {detail}")]
 pub struct BrokenScene {
@@ -77,10 +79,10 @@ pub struct BrokenScene {
 }
 
 impl Scenario {
-    /// The plan of a seed.
+    /// Returns this scenario's plan for a seed and a level.
     ///
     /// # Errors
-    /// [`BrokenScene`] if its stored plan cannot be read.
+    /// Returns [`InvalidStoredPlan`] if the scenario's stored plan cannot be parsed.
     pub fn plan(&self, seed: u64, level: Level) -> Result<Plan, BrokenScene> {
         let plan = match self.scene {
             Scene::Drawn(draw) => draw(seed, level),
@@ -91,7 +93,7 @@ impl Scenario {
     }
 }
 
-/// The scenes that were thought of.
+/// The scenarios that generate their plans from a seed. Stored regression plans are listed separately.
 pub const SCENES: &[Scenario] = &[
     region_cut::SCENARIO,
     bridge_partition::SCENARIO,
@@ -135,13 +137,13 @@ pub const SCENES: &[Scenario] = &[
     hundred_nodes::SCENARIO,
 ];
 
-/// All scenarios: the scenes that were thought of, then past failures.
+/// Iterates over all scenarios: first the generated ones, then the regression tests.
 pub fn all() -> impl Iterator<Item = &'static Scenario> {
     SCENES.iter().chain(FOUND.iter().map(|found| &found.scenario))
 }
 
-/// The level at which a scenario is played unless another one is asked for: that at which
-/// its plan once failed, or has what it is about; else the core level.
+/// Returns the level at which a scenario runs by default. That is the full level for Redis scenarios, the
+/// level of the original failure for regression tests, and the core level otherwise.
 #[must_use]
 pub fn level_of(name: &str) -> Level {
     if [late_save::SCENARIO.name, redis_failover::SCENARIO.name, redis_long_freeze::SCENARIO.name]
@@ -152,10 +154,10 @@ pub fn level_of(name: &str) -> Level {
     FOUND.iter().find(|found| found.scenario.name == name).map_or(Level::Core, |found| found.level)
 }
 
-/// The scenario of a name.
+/// Returns the scenario that is called `name`.
 ///
 /// # Errors
-/// [`Unknown`] lists the names that come near, or all of them.
+/// Returns [`UnknownName`], which lists similar names or all names.
 pub fn find(name: &str) -> Result<&'static Scenario, Unknown> {
     find_in("scenario", name, all().map(|scenario| (scenario.name, scenario)))
 }

@@ -1,7 +1,7 @@
-//! Most nodes come back at other addresses.
+//! A majority of the nodes restart at new addresses.
 //!
-//! The leader is mostly among those that stay. It can commit nobody's new address before it
-//! finds most voters, and so they must tell it where they are.
+//! The Raft leader is usually among the nodes that keep their addresses. It cannot commit a new address until
+//! it reaches a majority of the voters, so the moved nodes must first tell it where they are.
 
 use super::story::Story;
 use super::{Scenario, Scene};

@@ -1,7 +1,8 @@
-//! All sessions of a namespace are ended in one region while another one is cut off.
+//! An isolated region accepts a namespace logout.
 //!
-//! The region that is cut off goes on using sessions from before, and makes none. Once the regions meet, all of those
-//! are over, also what the first region had never heard of; and what is made after the answer goes on everywhere.
+//! During the network partition, another region continues to use existing sessions, and creates no new ones.
+//! After the partition heals, all of those sessions must have ended, including the writes that the isolated
+//! region never saw. Sessions that are created after the logout was acknowledged must stay live everywhere.
 
 use super::story::Story;
 use super::{Scenario, Scene};

@@ -1,9 +1,8 @@
-//! Nodes that join while Raft's log is cut short all the time.
+//! Nodes join while the Raft log is compacted frequently.
 //!
-//! Disks are slow, and each node keeps a handful of log entries behind its snapshot. Nodes
-//! join one after the other and others lose their power, so that leaders change. A leader
-//! that is about to send a newcomer what it has just purged must send its snapshot: a log
-//! with a gap in it would leave the newcomer without what was in the gap.
+//! Disks are slow, and each node takes a Raft snapshot every few log entries. Nodes join one at a time, while
+//! others lose power to force leader changes. If a leader has just purged the entries that a new node needs,
+//! it must send its snapshot instead. Otherwise, the new node's log would have a gap.
 
 use super::story::Story;
 use super::{Scenario, Scene};

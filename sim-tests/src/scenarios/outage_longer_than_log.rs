@@ -1,9 +1,8 @@
-//! A node is away for longer than the others' logs reach back.
+//! A node is down for longer than its peers retain their logs.
 //!
-//! The log is small and soon forgets. While the node is away its peers write,
-//! and one session that it holds as live is ended. When it comes back, the log
-//! cannot tell it what it has missed: digests must. It never again shows the
-//! ended session as live once all have met.
+//! While the node is down, its peers accept writes and revoke a session that the node stores as live. Their
+//! small logs no longer contain these writes when the node returns, so digest comparison must find them.
+//! After convergence, the node must never serve the revoked session again.
 
 use super::story::Story;
 use super::{Scenario, Scene};

@@ -1,8 +1,7 @@
-//! A peer sends what no peer should.
+//! Peers send invalid log entries.
 //!
-//! Malformed entries, entries that are too large, and entries that lie about who
-//! made them arrive over several links. Each is refused, nothing of it is kept or
-//! passed on, and what is good on the same link still arrives.
+//! Malformed entries, oversized entries and entries with a forged origin arrive over several links. Each must
+//! be rejected, and never stored or forwarded. Valid entries on the same links must still arrive.
 
 use super::story::Story;
 use super::{Scenario, Scene};

@@ -1,10 +1,9 @@
-//! Readers of a replica that another reader's quorum has brought ahead of the rest of its region.
+//! Clients read from a replica that read repair has put ahead of the rest of its region.
 //!
-//! The messages of one node to one node of another region wait again and again for a
-//! moment. Users change sessions in the first region. A user of the other region asks all
-//! replicas right after, which brings the change to the replica that asks. A second user
-//! reads there, too, and then at the region's other replicas: by its causal token none of
-//! them goes back behind what it has seen.
+//! In each round, a link between two regions stalls briefly, and a user writes in the first region. A client
+//! in the second region immediately reads from all replicas, which repairs the replica that serves the read.
+//! Another client then reads from each replica in that region. Because of its causal token, no replica may
+//! return older data than that client has already seen.
 
 use super::story::Story;
 use super::{Scenario, Scene};
@@ -20,7 +19,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
 const ROUNDS: u64 = 8;
 const CHANGES: u64 = 3;
 
-/// Enough to meet each replica of the region.
+/// The number of reads after each write, which is enough to reach every replica in the region.
 const READS: u64 = 5;
 
 fn plan(seed: u64, level: Level) -> Plan {

@@ -1,10 +1,10 @@
-//! Readers of a replica that is taking whole partitions over.
+//! Clients read from a replica while it receives a state transfer.
 //!
-//! The log is small and soon forgets. A node is away for so long that it must take
-//! everything from a peer, in small pieces over slow links. When it comes back, the other nodes of its
-//! region are cut off with what they had, while users of another region go on. Users of its own region
-//! read at it while the pieces come, and then at the nodes that have less: by their causal
-//! tokens none of these goes back behind what they have seen.
+//! A node is down for longer than its peers retain their logs, so it needs a transfer, which arrives in small
+//! chunks over slow links. When the node returns, its neighbors are partitioned from the cluster and have
+//! stale data, because another region continued to write. Clients read from the node during the transfer, and
+//! then from its stale neighbors. Because of the causal tokens, no read may return older data than its client
+//! has already seen.
 
 use super::story::Story;
 use super::{Scenario, Scene};

@@ -1,9 +1,8 @@
-//! Readers who ask every replica, while a change is held up on its way to theirs.
+//! Clients read from all replicas while a write to their own region is delayed.
 //!
-//! The messages of one node to one node of another region wait again and again for a
-//! moment. Users change sessions in the first region, and a majority there keeps
-//! each change. Users of the other region ask all replicas right after: they see the
-//! change, since one of those that they ask has it, though their own has not.
+//! In each round, a link between two regions stalls briefly, and users write with a local quorum in the first
+//! region. Clients in the second region immediately read from all replicas. They must see each write, because
+//! some replica has it even if their local one does not.
 
 use super::story::Story;
 use super::{Scenario, Scene};

@@ -1,6 +1,7 @@
-//! Redis clients in a region that has more nodes than replicas, so that some nodes forward commands.
+//! Redis clients use a region that has more nodes than replicas, so that some nodes forward commands.
 //!
-//! One node at a time loses power or freezes, so the region must behave like one Redis server throughout.
+//! Only one node at a time loses power or is paused, so the region must behave like a single Redis server
+//! throughout.
 
 use super::story::Story;
 use super::{Scenario, Scene};

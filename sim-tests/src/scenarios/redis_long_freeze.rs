@@ -1,7 +1,8 @@
 //! A node must catch up before it serves a Redis read.
 //!
-//! After a short outage, a neighbor sends the missed writes ahead of its next lease grant. This node is frozen for longer
-//! than the logs reach back, so it needs a state transfer, and the grants arrive long before the writes.
+//! After a short outage, a neighbor sends the missed writes before its next lease grant. In this scenario,
+//! the node is paused for longer than its peers retain their logs. It therefore needs a state transfer, and
+//! the grants arrive long before the writes.
 
 use super::story::Story;
 use super::{Scenario, Scene};
@@ -29,7 +30,7 @@ fn plan(seed: u64, level: Level) -> Plan {
         let end_ms = start_ms + story.draw(20_000..23_000);
         let frozen = story.any_node_of(0);
         story.at_ms(start_ms).until_ms(end_ms).goes_wrong(Fault::Pause { node: frozen });
-        // The restart empties a neighbor's send buffer.
+        // Restart a neighbor to empty its send buffer, which could otherwise still deliver the missed writes.
         let neighbor = NodeId((frozen.0 + story.draw(1..3) as u16) % NODES);
         let crash = Fault::PowerLoss { node: neighbor, torn: false };
         story.at_ms(end_ms - 3_000).until_ms(end_ms - 2_000).goes_wrong(crash);

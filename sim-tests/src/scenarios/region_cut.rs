@@ -1,9 +1,8 @@
-//! A region is cut off and comes back.
+//! A region is partitioned from all other regions, and then reconnects.
 //!
-//! For a while one region sees no other. Its users go on reading and writing
-//! there, everybody else goes on elsewhere, and both sides change the same
-//! sessions. A user of the cut region logs out. When the cut is healed, every
-//! acknowledged write of both sides is on every replica, and nobody is logged in again.
+//! During the network partition, both sides continue to read and write the same sessions, and a user in the
+//! isolated region logs out. After the partition heals, every replica must have every acknowledged write from
+//! both sides, and the logout must remain in effect.
 
 use super::story::Story;
 use super::{Scenario, Scene};

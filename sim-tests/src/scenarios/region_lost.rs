@@ -1,8 +1,8 @@
-//! A region burns down with its disks.
+//! A region is destroyed, including its disks.
 //!
-//! What only that region held is gone, and may be. What was acknowledged by a
-//! quorum in each region is still there, in the others at once and in the new
-//! nodes that take the region's place. Nothing of the lost nodes is heard again.
+//! Writes that only this region stored may be lost. Writes that a quorum in each region acknowledged must
+//! survive, both in the other regions and on the nodes that replace the lost region. The destroyed nodes
+//! never return.
 
 use super::story::Story;
 use super::{Scenario, Scene};

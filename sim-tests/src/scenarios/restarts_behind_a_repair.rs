@@ -1,10 +1,10 @@
-//! A replica that another reader's quorum has brought ahead of its region, and that then restarts.
+//! A replica restarts after read repair has put it ahead of the rest of its region.
 //!
-//! The messages of one node to one node of another region wait again and again for a
-//! moment. A user changes a session in the first region, and one of the other region asks all
-//! replicas right after. Then the replicas of that region lose their power in turn, and come
-//! back with what their disks hold: one of them with the change, ahead of its entry. Who reads it
-//! there goes on to the others, and by its causal token none of them goes back.
+//! In each round, a link between two regions stalls briefly, and a user writes in the first region. A client
+//! in the second region immediately reads from all replicas. Then a random replica in that region loses
+//! power, and may restart with the repaired record but without the log entry for the write. Another client
+//! reads from each replica in turn. Because of its causal token, no replica may return older data than that
+//! client has already seen.
 
 use super::story::Story;
 use super::{Scenario, Scene};
@@ -19,7 +19,8 @@ pub(super) const SCENARIO: Scenario = Scenario {
 
 const ROUNDS: u64 = 8;
 
-/// Enough to meet each replica of the region, more than once.
+/// The number of reads after each restart, which is enough to reach every replica in the region several
+/// times.
 const READS: u64 = 12;
 
 fn plan(seed: u64, level: Level) -> Plan {

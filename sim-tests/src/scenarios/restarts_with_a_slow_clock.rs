@@ -1,8 +1,9 @@
-//! Nodes restart whose clocks are behind those of the other regions.
+//! Nodes restart while their clocks are behind those of the other regions.
 //!
-//! Clocks may differ by seconds here, and do. A user of another region changes a session, and one of the first
-//! region changes it right after: that write is stamped after the other one, ahead of its node's own clock. Then
-//! the node restarts, and the next write is made before its clock has caught up. It is stamped later all the same.
+//! The clocks differ by several seconds, which this scenario permits. A client in a fast region writes to a
+//! session, and a client in the slow region writes right afterward. The second write gets a later timestamp,
+//! which is ahead of its node's clock. That node then restarts, and accepts another write before its clock
+//! has caught up. The new timestamp must still be later.
 
 use super::story::Story;
 use super::{Scenario, Scene};
@@ -15,10 +16,12 @@ pub(super) const SCENARIO: Scenario = Scenario {
 };
 
 const CLOCK_OFFSET_MS_MAX: u64 = 8_000;
+/// How far the first region's clocks are behind true time. The other regions' clocks are ahead by the same
+/// amount.
 const BEHIND_MS: i64 = 3_000;
 const BEGIN_MS: u64 = 6_000;
 const TURN_MS: u64 = 5_000;
-/// The first region has no more nodes.
+/// The number of restarts that coincide with writes. The slow region has at most this many nodes.
 const TURNS: u64 = 3;
 const WRITES: u64 = 20;
 

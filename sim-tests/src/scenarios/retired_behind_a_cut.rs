@@ -1,8 +1,8 @@
-//! A node that is to leave while it is cut off.
+//! A node is drained and removed while a network partition isolates it.
 //!
-//! Users of its region still reach it, so it has writes that nobody else has. Meanwhile it is
-//! drained, of which it cannot hear, and the others serve without it. The cut heals, and the node hears
-//! that it serves nothing any more. It may go only once the others have what it wrote.
+//! Clients in the node's region can still reach it, so it has writes that no other node has. The node does
+//! not learn that it was drained until the partition heals, and the other nodes serve its partitions in the
+//! meantime. The node may be removed only after the other nodes have received its writes.
 
 use super::story::Story;
 use super::{Scenario, Scene};

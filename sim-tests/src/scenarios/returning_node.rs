@@ -1,4 +1,5 @@
-//! Users log out while a node is away, and are asked for at the moment it returns (I32).
+//! Users log out while a node is down or paused, and clients read those sessions at the moment it returns
+//! (I32).
 
 use super::story::Story;
 use super::{Scenario, Scene};

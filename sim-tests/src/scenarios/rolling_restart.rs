@@ -1,7 +1,7 @@
-//! Every node is restarted, one after the other, as an upgrade does.
+//! All nodes restart one at a time, as in a rolling upgrade.
 //!
-//! Users go on all the while. No acknowledged synced write is lost, no call is
-//! answered wrongly, and no number is given to two writes over a restart.
+//! The workload continues throughout. No acknowledged synced write may be lost, no request may get a wrong
+//! response, and no sequence number may be reused after a restart.
 
 use super::story::Story;
 use super::{Scenario, Scene};

@@ -1,9 +1,8 @@
-//! Links are clogged one after the other, and healed in another order.
+//! Links stall one at a time, and recover in a different order.
 //!
-//! In a random order, the links of some nodes stop passing messages, which wait;
-//! in another random order they pass them again. Somewhere in between almost
-//! every shape of half-connected cluster has existed. After the heal all
-//! replicas are equal and fresh calls succeed everywhere.
+//! A stalled link holds its messages until it recovers. Both orders are random, so the cluster passes through
+//! many partially connected states. Afterward, all replicas must converge, and new requests must succeed
+//! everywhere.
 
 use super::story::Story;
 use super::{Scenario, Scene};
@@ -15,7 +14,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     scene: Scene::Drawn(plan),
 };
 
-/// Between the clogging of one link and the next, and between heals.
+/// The interval between consecutive stalls, and between consecutive recoveries.
 const STEP_MS: u64 = 1_500;
 const FIRST_CLOG_MS: u64 = 8_000;
 const FIRST_HEAL_MS: u64 = 32_000;

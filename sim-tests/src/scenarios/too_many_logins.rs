@@ -1,7 +1,8 @@
-//! A user logs in on more devices than the policy allows, in two regions that do not see each other.
+//! A user logs in on more devices than the policy allows, on both sides of a network partition.
 //!
-//! Each region ends the oldest session when one more begins, and knows nothing of those of the other region.
-//! Once they meet, the newest logins alone are live: as many as the policy allows, the same ones everywhere.
+//! Each region revokes its oldest session when a login exceeds the limit, without knowing the other region's
+//! sessions. After the partition heals, only the newest logins may remain: as many as the policy allows, and
+//! the same ones everywhere.
 
 use super::story::Story;
 use super::{Scenario, Scene};
@@ -14,7 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     scene: Scene::Drawn(plan),
 };
 
-/// A principal that nobody else logs in as.
+/// A principal that the background workload never logs in as.
 const PRINCIPAL: u8 = 100;
 
 const LOGINS: u64 = 8;

@@ -1,8 +1,8 @@
-//! A session is used in one region alone, and nobody else hears of it.
+//! A session is used only in an isolated region.
 //!
-//! The others take it for one that lay idle, long enough to drop it. But they ask
-//! before they do, and cannot: so it goes on. Once all have met it is as it was left, and
-//! what nobody used gives its space back.
+//! To the other regions, the session looks idle for long enough to expire. They must ask all replicas before
+//! they drop it, and the network partition prevents that. After the partition heals, the session must be
+//! intact, while the space of unused sessions is reclaimed.
 
 use super::story::Story;
 use super::{Scenario, Scene};

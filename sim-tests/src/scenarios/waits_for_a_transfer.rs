@@ -1,10 +1,9 @@
-//! Writers who wait for a replica that was away for longer than the logs reach back.
+//! Writes wait for a replica that is receiving a state transfer.
 //!
-//! The log is small and soon forgets. A node is away for so long that the logs cannot tell it what it
-//! has missed: once it is back it takes whole partitions from a peer, in small pieces over slow links.
-//! While they come, users write and wait for all replicas. The node cannot take these writes one
-//! by one before it has what came before them. It confirms them once a transfer has brought them,
-//! so every waiting call succeeds.
+//! A node is down for longer than its peers retain their logs, so it needs a transfer, which arrives in small
+//! chunks over slow links. Meanwhile, clients write and wait for all replicas. The node cannot apply these
+//! writes individually while it lacks the earlier ones. It must confirm them once a transfer has delivered
+//! them, so that every waiting request succeeds.
 
 use super::story::Story;
 use super::{Scenario, Scene};
@@ -16,7 +15,7 @@ pub(super) const SCENARIO: Scenario = Scenario {
     scene: Scene::Drawn(plan),
 };
 
-/// How soon after the heal all replicas must have confirmed.
+/// The time limit for convergence after the faults end. All replicas must have confirmed the writes by then.
 const CONVERGE_MS_MAX: u64 = 15_000;
 const TIMEOUT_MS: u64 = 40_000;
 const BACK_MS: u64 = 45_000;

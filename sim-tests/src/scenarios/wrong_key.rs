@@ -1,7 +1,7 @@
-//! A node with another cluster key wants to join.
+//! A node with a different cluster key tries to join.
 //!
-//! It would find none of the sessions, and tell whoever asks that there are none. So it is
-//! refused, and never becomes part of the layout.
+//! Such a node would not find any session, and would report live sessions as not found. The cluster must
+//! reject it, and never include it in the layout.
 
 use super::story::Story;
 use super::{Scenario, Scene};

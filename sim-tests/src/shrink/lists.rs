@@ -1,4 +1,4 @@
-//! Fewer faults, fewer operations.
+//! Shrinks a plan by removing faults and operations.
 
 use super::Shrinker;
 use crate::plan::Plan;
@@ -6,10 +6,11 @@ use crate::plan::Plan;
 pub(super) fn shrink(shrinker: &mut Shrinker<'_>) {
     drop_chunks(shrinker, |plan| &mut plan.faults);
     drop_chunks(shrinker, |plan| &mut plan.operations);
+    // Removing operations may have made more faults unnecessary.
     drop_chunks(shrinker, |plan| &mut plan.faults);
 }
 
-/// Leaves out halves, then quarters, down to single ones.
+/// Tries to remove the whole list, then halves, quarters and so on, down to single elements.
 fn drop_chunks<T>(shrinker: &mut Shrinker<'_>, list: impl Fn(&mut Plan) -> &mut Vec<T>) {
     let length = |shrinker: &mut Shrinker<'_>| list(&mut shrinker.best).len();
     let mut chunk = length(shrinker);
@@ -18,7 +19,7 @@ fn drop_chunks<T>(shrinker: &mut Shrinker<'_>, list: impl Fn(&mut Plan) -> &mut 
         while start < length(shrinker) {
             let end = (start + chunk).min(length(shrinker));
             let dropped = shrinker.change(|plan| drop(list(plan).drain(start..end)));
-            // What came after has moved to `start`.
+            // After a removal, the next chunk has moved to `start`.
             start = if dropped { start } else { end };
         }
         chunk /= 2;

@@ -1,8 +1,8 @@
-//! Makes a failing plan small: the same invariant must still break.
+//! Reduces a failing plan to a smaller plan that violates the same invariant.
 //!
-//! Delta debugging (Zeller and Hildebrandt, 2002) over faults and operations,
-//! then fewer regions, nodes, clients and sessions, shorter times, and settings
-//! turned off, again and again until nothing more can go.
+//! Each round applies delta debugging (Zeller and Hildebrandt, 2002) to the faults and operations. It then
+//! removes regions, nodes, clients and sessions, shortens times, and simplifies settings. Rounds repeat until
+//! the plan stops changing.
 
 mod lists;
 mod places;
@@ -11,32 +11,32 @@ mod times;
 
 use crate::plan::Plan;
 
-/// How a plan fails: the invariant that breaks first.
+/// The ID of the first invariant that a plan violates.
 pub type Failure = String;
 
-/// How far shrinking has come.
+/// The progress of shrinking, reported after each run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// Plans tried.
+    /// The number of candidate plans that have been run.
     pub runs: u64,
-    /// Faults left.
+    /// The number of faults in the smallest failing plan so far.
     pub faults: usize,
-    /// Operations left.
+    /// The number of operations in the smallest failing plan so far.
     pub operations: usize,
 }
 
-/// A shrunk plan.
+/// The result of shrinking a plan.
 #[derive(Clone, Debug)]
 pub struct Shrunk {
-    /// It still breaks the same invariant.
+    /// The smallest plan found that still violates the same invariant.
     pub plan: Plan,
-    /// Plans tried.
+    /// The number of candidate plans that were run.
     pub runs: u64,
-    /// False if the limit of runs was reached before nothing more could go.
+    /// Whether shrinking finished before it reached the limit on runs.
     pub is_minimal: bool,
 }
 
-/// Tries smaller plans, and keeps each that still fails.
+/// Runs smaller candidate plans, and keeps each one that still violates the target invariant.
 struct Shrinker<'a> {
     best: Plan,
     failure: &'a str,
@@ -47,7 +47,8 @@ struct Shrinker<'a> {
 }
 
 impl Shrinker<'_> {
-    /// Whether a candidate fails in the same way; it is then the new best.
+    /// Runs a candidate, and keeps it as the smallest plan if it violates the target invariant. Returns
+    /// whether the candidate was kept.
     fn accepts(&mut self, candidate: Plan) -> bool {
         if candidate == self.best || !self.may_run() {
             return false;
@@ -69,7 +70,8 @@ impl Shrinker<'_> {
         self.runs < self.runs_max
     }
 
-    /// Tries a change of the best plan.
+    /// Applies `change` to a copy of the smallest plan, and keeps the copy if it still fails. Returns whether
+    /// the copy was kept.
     fn change(&mut self, change: impl FnOnce(&mut Plan)) -> bool {
         let mut candidate = self.best.clone();
         change(&mut candidate);
@@ -77,7 +79,8 @@ impl Shrinker<'_> {
     }
 }
 
-/// Shrinks a plan that breaks the invariant `failure`; `run` says which one a plan breaks, if any.
+/// Shrinks a plan that violates `target_invariant`, using at most `runs_max` runs. The `run` callback runs a
+/// plan and returns the invariant that it violates, if any.
 pub fn shrink(
     plan: Plan,
     failure: &str,

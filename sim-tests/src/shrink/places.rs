@@ -1,4 +1,4 @@
-//! Fewer regions, nodes, clients and sessions, such that what is left has the right numbers.
+//! Shrinks a plan by removing regions, nodes, clients and sessions, and renumbers the remaining ones.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,7 @@ use crate::places::renumber;
 use crate::plan::{NodeId, Plan, SessionId};
 
 pub(super) fn shrink(shrinker: &mut Shrinker<'_>) {
+    // Go from last to first, so that a removal does not renumber the entries that are still to be tried.
     for region in (0..shrinker.best.shape.regions.len()).rev() {
         if shrinker.best.shape.regions.len() > 1 {
             shrinker.change(|plan| remove_region(plan, region));
@@ -19,7 +20,7 @@ pub(super) fn shrink(shrinker: &mut Shrinker<'_>) {
     shrinker.change(number_sessions_densely);
 }
 
-/// Takes a node away, and the faults that name it. The last of a region stays.
+/// Removes a node and the faults that depend on it. Does nothing if the node is the only one in its region.
 fn remove_node(plan: &mut Plan, node: NodeId) {
     let placed = plan.shape.placed().find(|(placed, _)| *placed == node);
     let Some((_, region)) = placed.filter(|(_, region)| plan.shape.regions[*region].nodes > 1) else {
@@ -29,8 +30,8 @@ fn remove_node(plan: &mut Plan, node: NodeId) {
     without_nodes(plan, node.0, 1, Some);
 }
 
-/// Takes a region away, and the faults that name it or one of its nodes. Clients
-/// live in the next one.
+/// Removes a region, and the faults that depend on it or on its nodes. Clients keep their numbers, so they
+/// are redistributed over the remaining regions.
 fn remove_region(plan: &mut Plan, region: usize) {
     let first: u16 = plan.shape.regions[..region].iter().map(|region| region.nodes).sum();
     let removed = plan.shape.regions.remove(region);
@@ -41,6 +42,8 @@ fn remove_region(plan: &mut Plan, region: usize) {
     });
 }
 
+/// Drops the clock offsets of `count` nodes starting at `first`, and renumbers or drops the faults to match.
+/// `region` maps old region indexes to new ones.
 fn without_nodes(plan: &mut Plan, first: u16, count: u16, region: impl Fn(u16) -> Option<u16>) {
     let node = |id: NodeId| match id.0 {
         number if number < first => Some(id),
@@ -61,7 +64,8 @@ fn without_nodes(plan: &mut Plan, first: u16, count: u16, region: impl Fn(u16) -
     plan.shape.replicas_per_region = plan.shape.replicas_per_region.min(nodes_max);
 }
 
-/// Clients after the last that calls go; one before it stays, so that each keeps its region.
+/// Removes the clients after the last one that sends a request. Unused clients before it remain, because a
+/// client's number determines its region.
 fn trim_clients(plan: &mut Plan) {
     let last = plan.operations.iter().map(|call| call.client).max().unwrap_or(0);
     plan.shape.clients = last + 1;

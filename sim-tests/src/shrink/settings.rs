@@ -1,11 +1,11 @@
-//! Settings turned off, one by one: what is left matters.
+//! Shrinks a plan by simplifying one setting at a time. The settings that remain are relevant to the failure.
 
 use super::Shrinker;
 use crate::plan::{Consistency, Durability, Plan, PlannedOperation, Token};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Each makes the cluster simpler, or nearer to the product's defaults.
+/// Changes that make the cluster simpler, or bring it closer to the default configuration.
 const CHANGES: [fn(&mut Plan); 10] = [
     |plan| plan.shape.clock_offsets_ms.fill(0),
     |plan| plan.shape.wan.us_max = plan.shape.wan.us_min,
@@ -22,7 +22,7 @@ const CHANGES: [fn(&mut Plan); 10] = [
     |plan| plan.shape.buffer_bytes_max = plan.shape.buffer_bytes_max.max(16 << 20),
 ];
 
-/// Each makes a call simpler.
+/// Changes that reset one option of an operation to its simplest value.
 const SIMPLER: [fn(&mut PlannedOperation); 4] = [
     |call| call.repeated = false,
     |call| call.token = Token::None,
@@ -35,6 +35,7 @@ pub(super) fn shrink(shrinker: &mut Shrinker<'_>) {
         shrinker.change(change);
     }
     for simpler in SIMPLER {
+        // Try all operations together first, which takes one run instead of one per operation.
         if shrinker.change(|plan| plan.operations.iter_mut().for_each(simpler)) {
             continue;
         }

@@ -3,7 +3,7 @@ use crate::places::validate;
 use crate::plan::{Action, Fault, FaultClass, Level};
 use crate::scenarios;
 
-/// A plan with many parts of which few matter.
+/// Returns a plan with many faults and operations, few of which are needed for the fake failure.
 fn large() -> Plan {
     let mut plan = scenarios::find("swizzle-clog").unwrap().plan(5, Level::Core).unwrap();
     let other = scenarios::find("disk-full").unwrap().plan(5, Level::Core).unwrap();
@@ -12,7 +12,7 @@ fn large() -> Plan {
     plan
 }
 
-/// Breaks `I6` if a disk is full at some node of the last region while a client revokes a session.
+/// Simulates a run that violates `I6` if the plan has a revocation and a full disk in the last region.
 fn fake(plan: &Plan) -> Option<Failure> {
     validate(plan).unwrap();
     let last = plan.shape.regions.len() - 1;

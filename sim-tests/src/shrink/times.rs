@@ -1,9 +1,9 @@
-//! Shorter times.
+//! Shrinks a plan by shortening its chaos phase and its faults.
 
 use super::Shrinker;
 use crate::plan::Plan;
 
-/// Chaos that is shorter has no room for anything.
+/// The lower bound for shortening the chaos phase. A shorter phase leaves no time for requests or faults.
 const CHAOS_MS_MIN: u64 = 100;
 
 pub(super) fn shrink(shrinker: &mut Shrinker<'_>) {
@@ -18,7 +18,7 @@ pub(super) fn shrink(shrinker: &mut Shrinker<'_>) {
     shrinker.change(|plan| plan.chaos_ms = end_ms(plan).max(CHAOS_MS_MIN));
 }
 
-/// When the last call is due and the last fault is over.
+/// Returns the first millisecond after the last operation has started and the last fault has ended.
 fn end_ms(plan: &Plan) -> u64 {
     let calls = plan.operations.iter().map(|call| call.at_ms + 1);
     let faults = plan.faults.iter().map(|planned| planned.at_ms + planned.lasts_ms + 1);
@@ -34,7 +34,7 @@ fn halve_everything(plan: &mut Plan) {
     }
 }
 
-/// Moves everything forward by the time in which nothing happens.
+/// Shifts all operations and faults earlier, so that the first one starts at time 0.
 fn start_at_once(plan: &mut Plan) {
     let calls = plan.operations.iter().map(|call| call.at_ms);
     let Some(first_ms) = calls.chain(plan.faults.iter().map(|planned| planned.at_ms)).min() else { return };

@@ -1,4 +1,4 @@
-//! Callers of the bare echo.
+//! Workload targets that send requests to the echo server.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,21 +18,21 @@ use tonic::{Request, Streaming};
 use super::codec::{Raw, STREAM_PATH, UNARY_PATH, request};
 use crate::load::{Operation, Target};
 
-/// As many as the client library has for each node.
+/// The number of streams to open. It matches the client library's number of streams per node.
 const STREAMS: usize = 2;
-/// Requests that one stream may hold; more than there are callers at work.
+/// The capacity of each stream's request queue. It is larger than the expected number of concurrent workers.
 const QUEUE_MAX: usize = 1 << 17;
 
-/// How many bytes go each way.
+/// The sizes of a request and its response.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Size {
-    /// There.
+    /// The encoded size of the request, in bytes.
     pub(crate) request: usize,
-    /// And back.
+    /// The encoded size of the response, in bytes.
     pub(crate) answer: usize,
 }
 
-/// One unary call for each operation.
+/// A workload target that sends one unary request to the echo server per operation.
 pub(crate) struct Unary {
     channel: Channel,
     request: Bytes,
@@ -40,7 +40,7 @@ pub(crate) struct Unary {
 }
 
 impl Unary {
-    /// Over this connection.
+    /// Creates a target that exchanges messages of the given sizes over `channel`.
     pub(crate) fn new(channel: Channel, size: Size) -> Self {
         Self { channel, request: request(size.request, size.answer), answer_bytes: size.answer }
     }
@@ -61,21 +61,22 @@ impl Target for Unary {
     }
 }
 
-/// One message on a long-lived stream for each operation.
+/// A workload target that sends one message on a long-lived stream to the echo server per operation.
 pub(crate) struct Stream {
     lanes: Vec<Lane>,
     next: AtomicUsize,
     request: Bytes,
 }
 
-/// Answers come in the order of the requests.
+/// One bidirectional stream to the echo server. Responses arrive in request order.
 struct Lane {
     requests: mpsc::Sender<Bytes>,
+    /// One sender per in-flight request, in request order, which wakes the worker when its response arrives.
     waiting: Arc<Mutex<VecDeque<oneshot::Sender<()>>>>,
 }
 
 impl Stream {
-    /// Opens the streams.
+    /// Opens `STREAM_COUNT` streams that exchange messages of the given sizes.
     pub(crate) async fn open(channel: &Channel, size: Size) -> Result<Self, CliError> {
         let mut lanes = Vec::new();
         for _ in 0..STREAMS {
@@ -90,6 +91,7 @@ impl Target for Stream {
         let lane = &self.lanes[self.next.fetch_add(1, Ordering::Relaxed) % self.lanes.len()];
         let (sender, answered) = oneshot::channel();
         {
+            // Hold the lock while sending, so that waiters are queued in the same order as their requests.
             let mut waiting = lane.waiting.lock();
             lane.requests.try_send(self.request.clone()).map_err(|error| error.to_string())?;
             waiting.push_back(sender);
@@ -113,7 +115,8 @@ impl Lane {
     }
 }
 
-/// Wakes one caller for each answer; an answer of another size ends it all.
+/// Wakes the oldest waiter for each response. If the stream ends or a response has the wrong size, all
+/// remaining waiters fail.
 async fn deliver(
     mut answers: Streaming<Bytes>,
     answer_bytes: usize,
@@ -123,7 +126,7 @@ async fn deliver(
         && answer.len() == answer_bytes
     {
         if let Some(caller) = waiting.lock().pop_front() {
-            // A caller that has gone does not want it.
+            // Sending fails only if the worker was canceled.
             let _ = caller.send(());
         }
     }

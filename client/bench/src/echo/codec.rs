@@ -1,19 +1,19 @@
-//! Messages that are bytes: the cheapest codec that gRPC can have.
+//! The echo protocol. Messages are raw bytes, which is the cheapest possible gRPC codec.
 
 use bytes::{Buf, BufMut, Bytes};
 use tonic::Status;
 use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
-/// The path of the unary echo.
+/// The gRPC path of the unary echo method.
 pub(super) const UNARY_PATH: &str = "/sojourn.bench.Echo/Unary";
-/// The path of the stream echo.
+/// The gRPC path of the streaming echo method.
 pub(super) const STREAM_PATH: &str = "/sojourn.bench.Echo/Stream";
-/// The largest answer, in bytes.
+/// The maximum size of an echo response, in bytes.
 pub(super) const ANSWER_BYTES_MAX: usize = 8 << 20;
-/// A request begins with the size of its answer.
+/// The size of the request header, which contains the desired response size as a little-endian `u32`.
 const HEADER_BYTES: usize = 4;
 
-/// A request of so many bytes that asks for an answer of so many bytes.
+/// Builds a request of `request_bytes` bytes that asks for a response of `response_bytes` bytes.
 pub(super) fn request(request_bytes: usize, answer_bytes: usize) -> Bytes {
     let answer_bytes = u32::try_from(answer_bytes.min(ANSWER_BYTES_MAX)).unwrap_or(0);
     let mut request = answer_bytes.to_le_bytes().to_vec();
@@ -21,13 +21,13 @@ pub(super) fn request(request_bytes: usize, answer_bytes: usize) -> Bytes {
     request.into()
 }
 
-/// How large the answer to a request is to be.
+/// Returns the response size in the request's header, capped at `RESPONSE_BYTES_MAX`.
 pub(super) fn answer_bytes(request: &Bytes) -> usize {
     let header = request.first_chunk::<HEADER_BYTES>().copied().unwrap_or_default();
     (u32::from_le_bytes(header) as usize).min(ANSWER_BYTES_MAX)
 }
 
-/// Bytes as they are.
+/// A gRPC codec that passes message bytes through unchanged.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Raw;
 

@@ -1,4 +1,5 @@
-//! The floor: a bare tonic server in a process of its own.
+//! The echo baseline: a bare tonic server in a separate process, which shows the minimum cost of a gRPC
+//! request.
 
 mod client;
 mod codec;
@@ -21,7 +22,8 @@ pub(crate) use self::client::{Size, Stream, Unary};
 use super::{proc, tls};
 use crate::args::EchoArgs;
 
-/// Runs this process as the bare echo until its input is closed.
+/// Runs the echo server in this process until stdin is closed. Prints the listening address for the parent
+/// process.
 pub async fn run(args: EchoArgs, output: &Output) -> Result<(), CliError> {
     let tls = tls::server(&args.ca, &args.cert, &args.key)?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
@@ -29,7 +31,7 @@ pub async fn run(args: EchoArgs, output: &Output) -> Result<(), CliError> {
         .map_err(|error| CliError::io("cannot listen", error))?;
     let address = listener.local_addr().map_err(|error| CliError::io("cannot listen", error))?;
     output.raw(format!("{address}\n").as_bytes());
-    // Whatever ends the parent closes this input.
+    // Stdin closes however the parent process exits, so the echo server never outlives it.
     let parent =
         tokio::task::spawn_blocking(|| std::io::stdin().lines().map_while(Result::ok).for_each(drop));
     tokio::select! {
@@ -38,14 +40,14 @@ pub async fn run(args: EchoArgs, output: &Output) -> Result<(), CliError> {
     }
 }
 
-/// The running process; it ends when dropped.
+/// The echo server's child process, which is killed on drop.
 pub(crate) struct EchoProcess {
     child: Child,
     channel: Channel,
 }
 
 impl EchoProcess {
-    /// Starts it with the certificate of the cluster's first node.
+    /// Starts the echo server with the certificate of the cluster's first node, and connects to it.
     pub(crate) async fn start(state: &ClusterState) -> Result<Self, CliError> {
         let first = state.nodes.first().map(|node| node.name.as_str()).unwrap_or_default();
         let file = |extension: &str| state.ca_file.with_file_name(format!("{first}.{extension}"));
@@ -70,12 +72,12 @@ impl EchoProcess {
         Ok(Self { child, channel })
     }
 
-    /// A connection to it.
+    /// Returns the gRPC channel to the echo server.
     pub(crate) fn channel(&self) -> Channel {
         self.channel.clone()
     }
 
-    /// Its CPU time so far, in microseconds.
+    /// Returns the CPU time that the echo server has used, in microseconds.
     pub(crate) fn cpu_us(&self) -> Option<u64> {
         proc::cpu_us(self.child.id()?)
     }

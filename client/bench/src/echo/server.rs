@@ -1,4 +1,4 @@
-//! The bare echo server: tonic, TLS and nothing else.
+//! The echo server, which uses only tonic and TLS.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -28,7 +28,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::codec::{ANSWER_BYTES_MAX, Raw, STREAM_PATH, UNARY_PATH, answer_bytes};
 use crate::tls::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 
-/// Serves until it is dropped.
+/// Serves echo requests on `listener` until the future is dropped.
 pub(super) async fn serve(
     listener: TcpListener,
     tls: Arc<ServerConfig>,
@@ -48,7 +48,7 @@ pub(super) async fn serve(
 
 async fn accept(listener: TcpListener, tls: TlsAcceptor, sender: mpsc::Sender<io::Result<Secure>>) {
     while let Ok((stream, _)) = listener.accept().await {
-        // Without it only the latency would differ; the bench measures on.
+        // A failure to set `TCP_NODELAY` affects only latency, so the benchmark continues.
         let _ = stream.set_nodelay(true);
         if let Ok(stream) = tls.accept(stream).await
             && sender.send(Ok(Secure(stream))).await.is_err()
@@ -58,9 +58,10 @@ async fn accept(listener: TcpListener, tls: TlsAcceptor, sender: mpsc::Sender<io
     }
 }
 
-/// Answers with as many bytes as it is asked for.
+/// A gRPC service that responds with as many bytes as each request asks for.
 #[derive(Clone)]
 struct Echo {
+    /// A preallocated buffer. Each response is a slice of it, so responding allocates no payload.
     canned: Bytes,
 }
 
@@ -117,7 +118,7 @@ impl StreamingService<Bytes> for Echo {
     }
 }
 
-/// A connection of which tonic need not know more.
+/// Wraps a TLS stream to implement tonic's `Connected` trait, without any connection info.
 struct Secure(TlsStream<TcpStream>);
 
 impl Connected for Secure {

@@ -15,7 +15,7 @@ fn state(dir: &Path) -> ClusterState {
     state
 }
 
-/// A server in this process, and a channel to it.
+/// Starts an echo server in this process and returns a channel to it.
 async fn served(state: &ClusterState) -> Channel {
     let (cert, key) = (state.ca_file.with_file_name("eu-1.pem"), state.ca_file.with_file_name("eu-1.key"));
     let tls = tls::server(&state.ca_file, &cert, &key).unwrap();

@@ -1,16 +1,17 @@
-//! Which session an operation is about.
+//! The Zipf distribution that chooses the session for each operation.
 
 use rand::Rng;
 
-/// Zipf's distribution over ranks: rank k (from 1) is drawn in proportion to
-/// 1/k^exponent. Drawn by inverting the cumulative sums.
+/// A Zipf distribution: rank k (starting at 1) has a probability proportional to 1/k^exponent. Sampling uses
+/// a binary search over the cumulative weights.
 #[derive(Clone, Debug)]
 pub(crate) struct Zipf {
     cumulative: Vec<f64>,
 }
 
 impl Zipf {
-    /// Over so many ranks, at least one; an exponent of 0 is the even distribution.
+    /// Creates a distribution over `ranks` ranks (at least one). An exponent of 0 gives a uniform
+    /// distribution.
     pub(crate) fn new(ranks: usize, exponent: f64) -> Self {
         let mut sum = 0.0;
         let weight = |rank: usize| {
@@ -20,7 +21,7 @@ impl Zipf {
         Self { cumulative: (1..=ranks.max(1)).map(weight).collect() }
     }
 
-    /// A rank, from 0.
+    /// Returns a random zero-based rank.
     pub(crate) fn draw(&self, rng: &mut impl Rng) -> usize {
         let total = self.cumulative.last().copied().unwrap_or(0.0);
         let point = rng.random::<f64>() * total;

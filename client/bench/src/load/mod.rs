@@ -1,4 +1,4 @@
-//! Callers that keep a target busy, in a closed or an open loop.
+//! The load generator: concurrent workers that send requests to a target, in a closed or an open loop.
 
 mod keys;
 mod recorder;
@@ -21,76 +21,78 @@ use self::recorder::Recorder;
 pub(crate) use self::recorder::histogram;
 use crate::args::{BenchArgs, Mix};
 
-/// How long calls under way may take to end after the measurement.
+/// How long to wait for in-flight requests after the measurement ends.
 const DRAIN_MAX: Duration = Duration::from_secs(5);
 
-/// What a call does.
+/// The type of request that an operation sends.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Kind {
     /// Reads a session.
     Read,
     /// Writes one attribute.
     Write,
-    /// Keeps a session alive.
+    /// Extends a session's idle deadline.
     Touch,
 }
 
-/// One call.
+/// One request that a worker sends to the target.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Operation {
-    /// What to do.
+    /// Whether to read, write or touch the session.
     pub(crate) kind: Kind,
-    /// Which of the sessions.
+    /// The index of the session to use.
     pub(crate) session: usize,
-    /// Different for each call of a caller.
+    /// The worker's count of earlier operations. Writes use it to vary the attribute and its value.
     pub(crate) number: u64,
 }
 
-/// Who answers the calls.
+/// The system that a workload sends its requests to, such as the cluster or the echo server.
 pub(crate) trait Target: Send + Sync + 'static {
-    /// Makes one call and waits for its answer.
+    /// Sends the request for `operation` and waits for the response.
     fn call(&self, operation: Operation) -> impl Future<Output = Result<(), String>> + Send;
 }
 
-/// How to load a target.
+/// The parameters of a load test: its concurrency, request rate, duration and request mix.
 #[derive(Clone, Debug)]
 pub(crate) struct Load {
-    /// Callers at work at the same time.
+    /// The number of concurrent workers. Each worker has at most one request in flight.
     pub(crate) callers: u32,
-    /// Calls due each second; none: each caller calls again as soon as it has an answer.
+    /// The requests per second of an open loop. `None` selects a closed loop, in which each worker sends its
+    /// next request as soon as it has a response.
     pub(crate) rate: Option<u32>,
-    /// Before measuring.
+    /// How long the workload runs before the measurement starts.
     pub(crate) warmup: Duration,
-    /// While measuring.
+    /// How long the measurement lasts, excluding the warm-up.
     pub(crate) measured: Duration,
-    /// What the calls do.
+    /// The proportions of reads, writes and touches.
     pub(crate) mix: Mix,
-    /// Which sessions they are about.
+    /// The distribution from which each request's session is drawn.
     pub(crate) keys: Arc<Zipf>,
 }
 
-/// What came of it.
+/// The raw results of running a workload.
 #[derive(Debug)]
 pub(crate) struct Measured {
-    /// Latencies of calls that succeeded, in microseconds; in an open loop from when each was due.
+    /// The latencies of successful requests, in microseconds. In an open loop, latency counts from the
+    /// scheduled send time.
     pub(crate) latency_us: Histogram<u64>,
-    /// Calls that failed.
+    /// The number of failed requests.
     pub(crate) errors: u64,
-    /// Why the first of them failed.
+    /// The error message of the first failed request.
     pub(crate) first_error: Option<String>,
-    /// How long was measured.
+    /// The actual duration of the measurement.
     pub(crate) elapsed: Duration,
-    /// CPU time of the server in that time, in microseconds.
+    /// The CPU time that the server used during the measurement, in microseconds.
     pub(crate) cpu_us: Option<u64>,
 }
 
 impl Measured {
-    /// Calls that succeeded each second.
+    /// Returns the number of successful requests per second.
     pub(crate) fn rate(&self) -> f64 {
         self.latency_us.len() as f64 / self.elapsed.as_secs_f64().max(f64::MIN_POSITIVE)
     }
 
-    /// CPU time of the server for one call, in microseconds.
+    /// Returns the server CPU time per request in microseconds, counting failed requests too.
     pub(crate) fn cpu_us_per_call(&self) -> Option<f64> {
         let calls = self.latency_us.len() + self.errors;
         self.cpu_us.filter(|_| calls > 0).map(|cpu_us| cpu_us as f64 / calls as f64)
@@ -101,25 +103,26 @@ const WARMUP: u8 = 0;
 const MEASURE: u8 = 1;
 const END: u8 = 2;
 
-/// What the callers share.
+/// The state shared by all workers of a running workload.
 struct Run<T> {
     load: Load,
     target: T,
     recorder: Recorder,
     phase: AtomicU8,
     started: Instant,
-    /// Open loop: how many calls have been taken up.
+    /// The number of requests that workers have claimed from the open-loop schedule.
     taken: AtomicU64,
 }
 
 impl Load {
-    /// As the arguments say, each caller calling again as soon as it has an answer.
+    /// Creates a closed-loop workload with the concurrency, warm-up and duration in `args`.
     pub(crate) fn new(args: &BenchArgs, mix: Mix, keys: Arc<Zipf>) -> Self {
         let BenchArgs { callers, warmup, seconds, .. } = *args;
         Self { callers, rate: None, warmup, measured: Duration::from_secs(seconds), mix, keys }
     }
 
-    /// Loads the target; `cpu_us` tells the CPU time of its process so far.
+    /// Runs the workload against `target`. `read_cpu_us` returns the server's cumulative CPU time in
+    /// microseconds.
     pub(crate) async fn run<T: Target>(
         &self,
         target: T,
@@ -147,7 +150,7 @@ impl Load {
         run.phase.store(END, Ordering::Relaxed);
         let cpu_after = cpu_us().await;
         let drained = async { while callers.join_next().await.is_some() {} };
-        // Who has no answer by then is aborted by the end of the set.
+        // Workers that are still waiting after the timeout are aborted when the `JoinSet` is dropped.
         let _ = tokio::time::timeout(DRAIN_MAX, drained).await;
         let recorded = run.recorder.take().map_err(impossible)?;
         Ok(Measured {
@@ -184,14 +187,17 @@ impl<T: Target> Run<T> {
             if self.phase.load(Ordering::Relaxed) == MEASURE {
                 self.recorder.record(caller, due.elapsed(), outcome);
             } else if outcome.is_err() {
-                // A target that refuses everything at once must not starve the clock.
+                // Yield, so that a target that fails every request immediately cannot starve the timer that
+                // ends the phase.
                 tokio::task::yield_now().await;
             }
         }
     }
 
-    /// When the next call is due. In an open loop that does not depend on
-    /// answers: calls that find no free caller are late, and that counts.
+    /// Waits until the next request should be sent, and returns its scheduled time.
+    ///
+    /// An open loop's schedule does not depend on responses. If no worker is free, the request is sent late
+    /// and the delay counts as latency, which avoids coordinated omission.
     async fn due(&self) -> Instant {
         let Some(rate) = self.load.rate else { return host::now() };
         let number = self.taken.fetch_add(1, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Latencies of many callers.
+//! Records request latencies and errors from concurrent workers.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -6,26 +6,26 @@ use std::time::Duration;
 use hdrhistogram::Histogram;
 use parking_lot::Mutex;
 
-/// Callers share histograms, so that many callers need little memory.
+/// The number of histograms. Workers share them, so that memory usage does not grow with concurrency.
 const SHARDS: usize = 16;
-/// Longer latencies count as this.
+/// The largest latency that a histogram can record, in microseconds. Longer latencies are clamped to it.
 const LATENCY_US_MAX: u64 = 60_000_000;
 const SIGNIFICANT_DIGITS: u8 = 3;
 
-/// Counts outcomes.
+/// Collects the latencies and errors of a workload's requests.
 pub(super) struct Recorder {
     shards: Vec<Mutex<Histogram<u64>>>,
     errors: AtomicU64,
     first_error: Mutex<Option<String>>,
 }
 
-/// Everything that was counted.
+/// The combined latencies and errors of all workers.
 pub(super) struct Recorded {
-    /// Latencies of calls that succeeded, in microseconds.
+    /// The latencies of successful requests, in microseconds.
     pub(super) latency_us: Histogram<u64>,
-    /// Calls that failed.
+    /// The number of failed requests.
     pub(super) errors: u64,
-    /// Why the first of them failed.
+    /// The error message of the first failed request.
     pub(super) first_error: Option<String>,
 }
 
@@ -35,7 +35,7 @@ impl Recorder {
         Ok(Self { shards: shards?, errors: AtomicU64::new(0), first_error: Mutex::default() })
     }
 
-    /// Counts one call.
+    /// Records the latency of a successful request, or counts a failed request.
     pub(super) fn record(&self, caller: usize, latency: Duration, outcome: Result<(), String>) {
         match outcome {
             Ok(()) => {
@@ -49,11 +49,12 @@ impl Recorder {
         }
     }
 
-    /// The sum of all shards.
+    /// Merges the histograms of all shards and returns them with the error count. Clears the stored first
+    /// error.
     pub(super) fn take(&self) -> Result<Recorded, hdrhistogram::CreationError> {
         let mut latency_us = histogram()?;
         for shard in &self.shards {
-            // All shards have the same bounds, so that adding cannot fail.
+            // All shards have the same bounds, so adding cannot fail.
             let _ = latency_us.add(&*shard.lock());
         }
         Ok(Recorded {
@@ -64,7 +65,7 @@ impl Recorder {
     }
 }
 
-/// From 1 µs to the limit.
+/// Creates an empty histogram for latencies from 1 µs to `LATENCY_US_MAX`.
 pub(crate) fn histogram() -> Result<Histogram<u64>, hdrhistogram::CreationError> {
     Histogram::new_with_bounds(1, LATENCY_US_MAX, SIGNIFICANT_DIGITS)
 }

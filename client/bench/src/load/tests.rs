@@ -1,6 +1,6 @@
 use super::*;
 
-/// Takes this long for each call.
+/// A fake target that responds after a fixed delay and fails every touch.
 struct Slow(Duration);
 
 impl Target for Slow {
@@ -36,8 +36,8 @@ async fn an_open_loop_keeps_its_rate() {
 
 #[tokio::test(start_paused = true)]
 async fn an_open_loop_counts_the_wait_for_a_free_caller() {
-    // One caller answers 10 a second, 20 a second are due: after 11 s the last
-    // call is 5.5 s late.
+    // One worker completes 10 requests per second, but 20 are scheduled. After 11 s, the last request is 5.5
+    // s late.
     let measured = load(1, Some(20), Mix::READS).run(Slow(Duration::from_millis(100)), no_cpu).await.unwrap();
     let worst_ms = measured.latency_us.max() / 1000;
     assert!((5_200..=5_800).contains(&worst_ms), "{worst_ms} ms");

@@ -1,4 +1,4 @@
-//! Sessions that do not fit into memory, beside the same ones that do.
+//! Compares performance when the sessions exceed the cache with performance when they all fit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,11 +19,11 @@ use crate::targets::{Calls, Library};
 const SESSIONS: usize = 60_000;
 const CALLERS: u32 = 64;
 const CONTENT: Content = Content { fields: 8, value_bytes: 64 };
-/// Room for one session in five.
+/// A cache size that fits about one fifth of the sessions.
 const SMALL_CACHE_BYTES: u64 = 24 << 20;
 const LOOK: Duration = Duration::from_millis(250);
 
-/// Makes and reads the same sessions with and without room for them.
+/// Creates and reads the same sessions with the default cache and with a small cache, and reports the ratios.
 pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
     let memory = measure(args, "in memory", EngineSection::default(), report).await?;
     let small = EngineSection { cache_bytes_max: SMALL_CACHE_BYTES, ..EngineSection::default() };
@@ -43,7 +43,7 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
 struct Costs {
     created_per_s: f64,
     reads: LoadResult,
-    /// The most that the data directory took while the sessions were made.
+    /// The peak size of the data directory while the sessions were created, in bytes.
     peak_bytes: f64,
 }
 
@@ -70,7 +70,7 @@ async fn measure(
     let created_per_s = SESSIONS as f64 / begun.elapsed().as_secs_f64();
     let load = Load {
         callers: CALLERS,
-        // What the creation has left is written by then.
+        // Warm up until checkpoints have written all newly created sessions.
         warmup: args.warmup.max(2 * super::CHECKPOINT),
         ..Load::new(args, Mix::READS, Arc::new(Zipf::new(SESSIONS, 0.0)))
     };

@@ -1,4 +1,4 @@
-//! Memory of a node that has all its sessions cached, beside that of Redis with the same content.
+//! Compares the memory of a node that caches all its sessions with the memory of Redis storing the same data.
 
 use sojourn_toolkit::cluster::EngineSection;
 use sojourn_toolkit::error::CliError;
@@ -13,10 +13,11 @@ use crate::report::Report;
 use crate::sessions::{self, Content, Users};
 
 const SESSIONS_MIN: u32 = 100_000;
-/// No session is evicted.
+/// A cache size so large that no session is evicted.
 pub(super) const CACHE_BYTES: u64 = 1 << 40;
 
-/// Measures the whole of both processes, which have nothing else to keep.
+/// Loads the same sessions into a new node and a new Redis server, and reports each process's resident memory
+/// per session.
 pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
     let engine = EngineSection { cache_bytes_max: CACHE_BYTES, ..EngineSection::default() };
     let bed = Bed::with_engine(args, LOAD_REGIONS.map(String::from).to_vec(), engine).await?;
@@ -27,7 +28,7 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     if let Some(redis) = &redis {
         redis.fill(count, content).await?;
     }
-    // What the creation has left is written by then.
+    // Wait until checkpoints have written all newly created sessions.
     tokio::time::sleep(3 * CHECKPOINT).await;
     let a_session = |bytes: u64| bytes as f64 / f64::from(count);
     if let Some(own) = bed.process_bytes().await.map(a_session) {

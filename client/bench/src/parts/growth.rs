@@ -1,4 +1,5 @@
-//! What a call costs in a large session, and in one of many attributes, beside a usual one.
+//! Compares the request cost for large sessions, and for sessions with many attributes, with that for typical
+//! sessions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,16 +18,18 @@ use crate::report::{LoadResult, Report};
 use crate::sessions::{self, Content, NAMESPACE, Users};
 
 const SESSIONS: usize = 2_000;
-/// All of the large sessions can wait for a checkpoint.
+/// A cache size that lets all large sessions stay in memory until the next checkpoint.
 const CACHE_BYTES: u64 = 512 << 20;
 const CALLERS: u32 = 64;
-/// Long enough that checkpoints come as often as they do under load.
+/// The minimum duration of the write workload. It is long enough for checkpoints to reach their steady-state
+/// frequency.
 const WRITES_MIN: Duration = Duration::from_secs(40);
-/// The attribute that is written and read, beside all others.
+/// The name of the extra attribute that the workloads read and write.
 const ATTRIBUTE: &str = "step";
 const VALUE_BYTES: usize = 20;
 
-/// Measures the three kinds of sessions, each in a cluster of its own.
+/// Measures typical, large and many-attribute sessions, each in a separate cluster, and reports the cost
+/// ratios.
 pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
     let usual = measure(args, "session of 8 attributes, 0.5 KB", (8, 64), report).await?;
     let large = measure(args, "session of 8 attributes, 50 KB", (8, 6_400), report).await?;
@@ -43,11 +46,11 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     Ok(())
 }
 
-/// What one call costs.
+/// The average cost of one request.
 struct Costs {
     write_us: Option<f64>,
     read_us: Option<f64>,
-    /// To the disk, for a write.
+    /// The bytes written to disk per write request.
     written_bytes: Option<f64>,
 }
 
@@ -62,7 +65,7 @@ async fn measure(
     let client = bed.client(bed.region()).await?;
     let content = Content { fields, value_bytes };
     let sessions = sessions::create(&client, content, SESSIONS, CALLERS as usize, Users::Each).await?;
-    // What their creation has left is written by then.
+    // Wait until checkpoints have written all newly created sessions.
     tokio::time::sleep(2 * CHECKPOINT).await;
     let mut load = async |what: &str, mix, measured| {
         let load =
@@ -77,10 +80,10 @@ async fn measure(
     let reads = load("read of one attribute", Mix::READS, seconds).await?;
     let written_before = bed.written_bytes().await;
     let writes = load("write of one attribute", Mix::WRITES, seconds.max(WRITES_MIN)).await?;
-    // With the checkpoint that follows the last write.
+    // Include the checkpoint that follows the last write.
     tokio::time::sleep(2 * CHECKPOINT).await;
     let written = written_before.zip(bed.written_bytes().await);
-    // The warm-up writes, too, at the same rate.
+    // The disk counter also covers the warm-up, so count its writes too, assuming the same throughput.
     let calls = writes.rate_per_s * (args.warmup + seconds.max(WRITES_MIN)).as_secs_f64();
     bed.stop().await?;
     Ok(Costs {

@@ -1,4 +1,4 @@
-//! What it costs to check each call against grants and a limit, to write logins into an audit log, and to seal the disk.
+//! Measures the CPU overhead of access control, rate limiting, the audit log and disk encryption.
 
 use std::sync::Arc;
 
@@ -15,18 +15,21 @@ use crate::sessions::{self, Content, Users};
 use crate::targets::{Calls, Library};
 
 const SESSIONS: usize = 10_000;
-/// The two clusters take turns, since the speed of a shared machine changes from minute to minute.
+/// The number of measurement rounds. The two clusters alternate, because a shared machine's speed varies from
+/// minute to minute.
 const TURNS: usize = 3;
 
-/// A cluster, and what its nodes have needed so far: for a login, a read and a write.
+/// One of the two clusters being compared, with its accumulated CPU costs.
 struct Side {
     name: &'static str,
     bed: Bed,
     client: Client,
+    /// The CPU time per login, read and write (in that order), in microseconds, summed over all rounds.
     costs_us: [f64; 3],
 }
 
-/// Measures a cluster with all guards beside one without any.
+/// Compares clusters with and without access control, rate limiting and the audit log, and then measures disk
+/// encryption.
 pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
     let regions = || LOAD_REGIONS.map(String::from).to_vec();
     let mut sides = [
@@ -71,7 +74,7 @@ impl Side {
         Ok(())
     }
 
-    /// CPU time of the nodes for one call.
+    /// Runs one workload, adds it to the report, and returns the server CPU time per request in microseconds.
     async fn load(
         &self,
         what: &str,

@@ -1,4 +1,4 @@
-//! What nodes spend while no client calls.
+//! Measures the gossip traffic and CPU usage of nodes that receive no requests.
 
 use std::time::Duration;
 
@@ -8,11 +8,12 @@ use super::scrape::sent_bytes;
 use crate::bed::Bed;
 use crate::proc;
 
-/// Longer than a checkpoint, and than two rounds in which earlier starts are retired.
+/// The wait before measuring. It covers a checkpoint and two rounds of retiring old incarnations from the
+/// version vectors.
 const SETTLE: Duration = Duration::from_secs(25);
 const MEASURED: Duration = Duration::from_secs(20);
 
-/// The mean of all nodes.
+/// The resource usage of an idle node, averaged over all nodes.
 pub(super) struct Idle {
     pub(super) gossip_bytes_per_s: f64,
     pub(super) cpu_percent: f64,
@@ -21,7 +22,7 @@ pub(super) struct Idle {
 impl Idle {
     pub(super) async fn measure(bed: &Bed) -> Result<Self, CliError> {
         tokio::time::sleep(SETTLE).await;
-        // Reading the metrics takes CPU time, so it stays outside the time that is measured for that.
+        // Scraping metrics uses CPU time, so it happens outside the interval in which CPU time is measured.
         let (gossip, began) = (sent_bytes(bed, "gossip").await?, sojourn_toolkit::host::now());
         let cpu_us = counted(bed, proc::cpu_us).await?;
         tokio::time::sleep(MEASURED).await;
@@ -36,7 +37,7 @@ impl Idle {
     }
 }
 
-/// The sum of what the system counts for each node.
+/// Sums a `/proc` statistic over all node processes, and fails if the statistic is unavailable.
 pub(super) async fn counted(bed: &Bed, count: fn(u32) -> Option<u64>) -> Result<f64, CliError> {
     bed.counted(count).await.map(|sum| sum as f64).ok_or_else(needs_proc)
 }

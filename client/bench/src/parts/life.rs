@@ -1,4 +1,5 @@
-//! Memory and disk while many sessions are made, read, changed, kept over a restart, and expire.
+//! Tracks memory and disk usage while many sessions are created, read, updated, reloaded after a restart, and
+//! expire.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,17 +21,19 @@ use crate::report::{LoadResult, Report};
 use crate::sessions::{self, Content};
 use crate::targets::{Calls, Library};
 
-/// Sessions are removed within some minutes of their end, so that nobody waits for a quarter of an hour.
+/// A short delay between a session's expiry and its deletion, so that the benchmark waits a few minutes
+/// instead of 15.
 const REMOVAL_MARGIN_MS: u64 = 5_000;
 const SWEEP_INTERVAL_MS: u64 = 60_000;
 const LOOK: Duration = Duration::from_secs(1);
-/// Longer than a checkpoint and the two checks after which a compaction begins.
+/// The number of consecutive samples with unchanged disk usage after which compaction counts as finished.
+/// They span more than a checkpoint plus the two checks that trigger a compaction.
 const SETTLED_LOOKS: usize = 40;
 const LOAD_S: u64 = 20;
-/// Calls that make sessions at the same time.
+/// The number of concurrent requests while creating sessions.
 const CALLERS: usize = 256;
 
-/// What is seen while it goes on.
+/// Samples the cluster's memory and disk usage throughout the benchmark.
 struct Watch<'a> {
     bed: &'a Bed,
     client: &'a Client,
@@ -39,7 +42,7 @@ struct Watch<'a> {
     phases: Vec<Phase>,
 }
 
-/// Plays it with as many sessions as the arguments say.
+/// Runs the lifecycle benchmark with `args.sessions` sessions.
 pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) -> Result<(), CliError> {
     let count = args.sessions as usize;
     let engine = EngineSection {
@@ -88,14 +91,15 @@ pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Repo
 }
 
 impl Watch<'_> {
-    /// Takes samples while something is done.
+    /// Starts a new phase and samples usage until `work` completes.
     async fn while_doing<T>(
         &mut self,
         phase: &'static str,
         work: impl Future<Output = T>,
     ) -> Result<T, CliError> {
         self.phases.push(Phase { name: phase, begun_s: self.begun.elapsed().as_secs_f64() });
-        // Both go on side by side: the work may hold what a sample waits for.
+        // Sampling runs concurrently with the work. A sample may wait for a lock that the work holds, so the
+        // work must keep being polled.
         let look = async {
             loop {
                 tokio::time::sleep(LOOK).await;
@@ -108,7 +112,7 @@ impl Watch<'_> {
         }
     }
 
-    /// The records of their users stay.
+    /// Samples usage until all sessions have expired and only their users' principal records remain.
     async fn until_expired(&mut self, users: usize) -> Result<(), CliError> {
         self.phases.push(Phase { name: "expire", begun_s: self.begun.elapsed().as_secs_f64() });
         loop {
@@ -120,7 +124,8 @@ impl Watch<'_> {
         }
     }
 
-    /// The compaction that follows an expiry belongs to the peak of the disk.
+    /// Samples usage until the disk size stops changing, so that the peak includes the compaction that
+    /// follows expiry.
     async fn until_settled(&mut self) {
         self.phases.push(Phase { name: "compact", begun_s: self.begun.elapsed().as_secs_f64() });
         let (mut before_mib, mut unchanged) = (None, 0);
@@ -133,7 +138,8 @@ impl Watch<'_> {
         }
     }
 
-    /// A node that restarts says nothing.
+    /// Records the current memory and disk usage. Records nothing if the node does not respond, as during a
+    /// restart.
     async fn sample(&mut self) {
         let status = self.bed.statuses(self.client, None).await;
         let disk_bytes = status.map(|statuses| statuses.iter().map(|status| status.disk_bytes).sum::<u64>());

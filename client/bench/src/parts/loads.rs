@@ -1,4 +1,4 @@
-//! Rates, latencies and CPU time, beside those of the bare echo.
+//! Measures throughput, latency and CPU time per request, and compares them with the echo server and Redis.
 
 use std::sync::Arc;
 
@@ -19,14 +19,16 @@ use crate::sessions::{self, Content, Users};
 use crate::targets::{Calls, Library, Unary};
 use crate::tls;
 
-/// The parts that load one region.
+/// The benchmarks that run workloads against a single region.
 pub(crate) const PARTS: [Part; 7] =
+    // `Redis` is listed because its gRPC comparison uses the same sessions and connections as the others.
     [Part::Unary, Part::Reads, Part::Scraped, Part::Writes, Part::Synced, Part::Redis, Part::Mix];
 
-/// Callers beside Redis, whose benchmark has 800 calls under way.
+/// The concurrency for the comparison with Redis. It is close to the 800 requests that `redis-benchmark`
+/// keeps in flight.
 const REDIS_CALLERS: u32 = 640;
 
-/// Everything that the loads share.
+/// The single-region throughput benchmarks, with the sessions and connections that they share.
 pub(crate) struct Loads<'a> {
     bed: &'a Bed,
     args: &'a BenchArgs,
@@ -34,12 +36,13 @@ pub(crate) struct Loads<'a> {
     channel: Channel,
     calls: Calls,
     keys: Arc<Zipf>,
+    /// The message sizes of a read and of a write, in that order.
     sizes: (Size, Size),
     echo: Option<EchoProcess>,
 }
 
 impl<'a> Loads<'a> {
-    /// Makes the sessions and starts the bare echo.
+    /// Creates the sessions and, unless `--no-echo` is set, starts the echo server.
     pub(crate) async fn prepare(
         bed: &'a Bed,
         client: Client,
@@ -57,7 +60,7 @@ impl<'a> Loads<'a> {
         Ok(Self { bed, args, client, channel, calls, keys, sizes, echo })
     }
 
-    /// Runs the parts that are wanted.
+    /// Runs the throughput benchmarks that the command line selects.
     pub(crate) async fn run(&self, progress: &Progress, report: &mut Report) {
         let wants = |part| self.args.wants(&[part]);
         if wants(Part::Unary) {
@@ -119,7 +122,8 @@ impl<'a> Loads<'a> {
             measured = self.node_load("read, metrics scraped each second", Mix::READS, reads(), report) => measured?,
             error = scrape::scrape_on(address) => return Err(error),
         };
-        // Once more, since later loads find a warmer machine.
+        // Measure without scraping again and average the two runs, because later workloads run on a warmer
+        // machine.
         let after = self.node_load("read, metrics off again", Mix::READS, reads(), report).await?;
         let times = [before, scraped, after].map(|load| load.server_cpu_us);
         if let [Some(before), Some(scraped), Some(after)] = times {
@@ -189,7 +193,7 @@ impl<'a> Loads<'a> {
         Ok(())
     }
 
-    /// With many calls under way on either side.
+    /// Compares the CPU time per request with that of Redis, both at high concurrency.
     async fn redis(&self, report: &mut Report) -> Result<(), CliError> {
         let Some(redis) = Redis::start(self.bed.state(), Persistence::None).await? else {
             report
@@ -207,6 +211,7 @@ impl<'a> Loads<'a> {
             ("read", Mix::READS, reads, "HGETALL", "≤ 0.9"),
             ("buffered write", Mix::WRITES, writes, "HSET", "≤ 2.5"),
         ];
+        // Stop Redis before measuring the node.
         drop(redis);
         for (name, mix, [redis_us, plain_us], command, target) in parts {
             let load = Load { callers: REDIS_CALLERS, ..self.load(mix) };
@@ -249,6 +254,7 @@ impl<'a> Loads<'a> {
         report: &mut Report,
     ) -> Result<LoadResult, CliError> {
         let cpu = async || self.echo.as_ref().and_then(EchoProcess::cpu_us);
+        // The echo targets ignore the operation kind, so the mix does not matter.
         let measured = self.load(Mix::READS).run(target, cpu).await?;
         Ok(keep(LoadResult::new(name, &measured), report))
     }

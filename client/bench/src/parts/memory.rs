@@ -1,4 +1,4 @@
-//! Memory of a cached session, and its place on the disk.
+//! Measures the memory and disk space used per session.
 
 use sojourn_client::Client;
 use sojourn_toolkit::error::CliError;
@@ -8,13 +8,14 @@ use crate::bed::Bed;
 use crate::report::Report;
 use crate::sessions::{self, Content, Users};
 
-/// Enough that what the process needs anyway counts for little.
+/// Enough sessions to make the process's fixed memory overhead negligible.
 const SESSIONS: usize = 20_000;
 const CALLERS: usize = 64;
-/// Redis 7 needs 794 bytes for a session of 8 fields and 512 bytes.
+/// The design target for memory per session. Redis 7 needs 794 bytes for a session with 8 fields and 512
+/// bytes of data.
 const TARGET: &str = "≤ 675 for 8 fields, 512 bytes (0.85 × Redis)";
 
-/// Makes sessions and sees how memory grows.
+/// Creates sessions with and without logins, and reports the memory and disk growth per session.
 pub(crate) async fn run(
     bed: &Bed,
     client: &Client,
@@ -41,7 +42,8 @@ pub(crate) async fn run(
     Ok(())
 }
 
-/// What the database has grown by, once all records are in it.
+/// Waits until checkpoints have written all records, and returns the database's growth since `before`, in
+/// bytes.
 async fn settled_disk_bytes(bed: &Bed, client: &Client, before: &Cached) -> Result<f64, CliError> {
     let mut last = None;
     loop {
@@ -54,11 +56,11 @@ async fn settled_disk_bytes(bed: &Bed, client: &Client, before: &Cached) -> Resu
     }
 }
 
-/// All nodes together: each replica of a session counts.
+/// Storage usage summed over all nodes, so every replica of a session is counted.
 struct Cached {
     records: u64,
     bytes: u64,
-    /// Without the replication log.
+    /// Disk usage in bytes, excluding the replication log.
     disk_bytes: u64,
 }
 

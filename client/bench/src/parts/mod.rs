@@ -1,4 +1,4 @@
-//! What is measured, one file a subject.
+//! The individual benchmarks, one per module, and their shared helpers.
 
 pub(crate) mod beyond_memory;
 pub(crate) mod footprint;
@@ -22,5 +22,6 @@ pub(crate) mod turnover;
 
 use std::time::Duration;
 
-/// Longer than one interval of checkpoints. After two of them without a write, all changed records are in the databases.
+/// A wait slightly longer than a node's checkpoint interval. After two such waits without writes, all changed
+/// records are in the database.
 const CHECKPOINT: Duration = Duration::from_secs(6);

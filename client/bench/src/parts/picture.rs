@@ -1,45 +1,46 @@
-//! PURE. Memory and disk over time, as an SVG that reads well on light and dark pages.
+//! Draws memory and disk usage over time as an SVG chart that is readable on light and dark pages. This
+//! module is pure: it uses no clock, randomness or I/O.
 
 use std::fmt::Write;
 
 const WIDTH: f64 = 860.0;
 const HEIGHT: f64 = 424.0;
-/// Room for the axes and the title.
+/// The space to the left of the plot area, for the axis labels, in pixels.
 const LEFT: f64 = 64.0;
 const RIGHT: f64 = 16.0;
 const TOP: f64 = 64.0;
 const BOTTOM: f64 = 84.0;
-/// Names of phases stand in as many rows as they need for themselves.
+/// The number of rows available for phase labels. A label that would overlap another moves down a row.
 const ROWS: usize = 4;
 const ROW_HEIGHT: f64 = 15.0;
 const LETTER_WIDTH: f64 = 8.0;
 const MIB: f64 = (1 << 20) as f64;
 const LINES: f64 = 5.0;
 
-/// What was seen at one moment.
+/// The memory and disk usage at one point in time.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Sample {
-    /// Since the beginning, in seconds.
+    /// The time since the benchmark started, in seconds.
     pub(super) at_s: f64,
-    /// Memory of the process.
+    /// The resident memory of the node process, in bytes.
     pub(super) process_bytes: u64,
-    /// Its data directory.
+    /// The size of the node's data directory, in bytes.
     pub(super) disk_bytes: u64,
 }
 
-/// What was done from a time on.
+/// A stage of the benchmark, which the chart marks with a labeled vertical line.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Phase {
-    /// One word.
+    /// The phase's one-word label in the chart.
     pub(super) name: &'static str,
-    /// Since the beginning, in seconds.
+    /// The time at which the phase began, in seconds since the benchmark started.
     pub(super) begun_s: f64,
 }
 
-/// A line: its name, its colour, and what it shows.
+/// A line in the chart: its legend label, its color, and a function that returns its value for a sample.
 type Series = (&'static str, &'static str, fn(&Sample) -> u64);
 
-/// Where a value is drawn.
+/// The ranges of the two axes, used to convert values to pixel coordinates.
 struct Scale {
     seconds: f64,
     mib: f64,
@@ -55,7 +56,7 @@ impl Scale {
     }
 }
 
-/// Draws the samples under a title.
+/// Renders the samples and phases as an SVG document with the given title.
 pub(super) fn draw(title: &str, samples: &[Sample], phases: &[Phase]) -> String {
     let highest = samples.iter().map(|it| it.process_bytes.max(it.disk_bytes)).max().unwrap_or_default();
     let scale = Scale {
@@ -89,6 +90,7 @@ pub(super) fn draw(title: &str, samples: &[Sample], phases: &[Phase]) -> String 
         LEFT - 8.0,
         TOP - 12.0
     ));
+    // For each row, the x coordinate at which its last label ends.
     let mut rows = [f64::MIN; ROWS];
     for phase in phases {
         let x = scale.x(phase.begun_s);
@@ -131,7 +133,7 @@ pub(super) fn draw(title: &str, samples: &[Sample], phases: &[Phase]) -> String 
     svg + "</svg>\n"
 }
 
-/// The next number that is easy to read: 1, 2 or 5 with zeros behind.
+/// Rounds `value` up to 1, 2 or 5 times a power of ten.
 fn round_up(value: f64) -> f64 {
     let power = 10_f64.powf(value.max(1.0).log10().floor());
     [1.0, 2.0, 5.0, 10.0].map(|step| step * power).into_iter().find(|step| *step >= value).unwrap_or(value)

@@ -1,4 +1,5 @@
-//! Redis on the same machine, with and without the same TLS: what its server needs for the same reads and writes.
+//! Runs a local Redis server as a baseline, and measures its CPU time for equivalent reads and writes, with
+//! and without TLS.
 
 use std::path::Path;
 use std::process::Stdio;
@@ -13,41 +14,42 @@ use tokio::process::{Child, Command};
 use crate::proc;
 use crate::sessions::Content;
 
-/// Callers of `redis-benchmark`, and the calls that each has under way.
+/// The number of connections that `redis-benchmark` opens.
 const CALLERS: u32 = 50;
 const PIPELINED: u32 = 16;
-/// Calls of a measurement: some seconds.
+/// The number of requests in one measurement, which takes a few seconds.
 const CALLS: u32 = 2_000_000;
 const START_MAX: Duration = Duration::from_secs(10);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// A running Redis; it ends when dropped.
+/// A `redis-server` child process, which is killed on drop.
 pub(super) struct Redis {
     server: Child,
-    /// How `redis-benchmark` reaches it over TLS.
+    /// The `redis-benchmark` arguments for connecting over TLS.
     tls: Vec<String>,
-    /// The same without TLS.
+    /// The `redis-benchmark` arguments for connecting without TLS.
     pub(super) plain: Vec<String>,
     _folder: TempDir,
 }
 
-/// How Redis is reached.
+/// Whether connections to Redis use TLS.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Over {
     Tls,
     Plain,
 }
 
-/// What Redis keeps on its disk.
+/// The persistence mode of the Redis server.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Persistence {
     None,
-    /// A log of its writes, which it syncs once a second.
+    /// Redis logs writes to its append-only file (AOF), and syncs the file once per second.
     AppendOnly,
 }
 
 impl Redis {
-    /// Starts one with the certificate of the cluster's first node. None if Redis is not installed.
+    /// Starts Redis with the certificate of the cluster's first node. Returns `None` if `redis-server` is not
+    /// installed.
     pub(super) async fn start(
         state: &ClusterState,
         persistence: Persistence,
@@ -91,25 +93,26 @@ impl Redis {
         Ok(Some(redis))
     }
 
-    /// Makes the sessions: hashes of the same fields. Some keys are drawn twice, so that more calls than sessions are
-    /// needed to make nearly all.
+    /// Stores the sessions in Redis as hashes with the same fields as the benchmark sessions. Keys are drawn
+    /// at random, so it sends ten requests per session to create nearly all of them.
     pub(super) async fn fill(&self, sessions: u32, content: Content) -> Result<(), CliError> {
         let fields = (0..u64::from(content.fields)).flat_map(|field| [content.field(field), value(content)]);
         let call: Vec<_> = ["HSET".to_owned(), key()].into_iter().chain(fields).collect();
         self.run(Over::Plain, sessions, 10 * sessions, &call).await
     }
 
-    /// What the system counts for the server.
+    /// Calls `read_stat` with the Redis server's process ID. Returns `None` if the ID or the statistic is
+    /// unavailable.
     pub(super) fn counted(&self, count: fn(u32) -> Option<u64>) -> Option<u64> {
         self.server.id().and_then(count)
     }
 
-    /// CPU time of the server for a read of all fields, in microseconds.
+    /// Measures the server CPU time per `HGETALL` request, in microseconds.
     pub(super) async fn read_us(&self, over: Over, sessions: u32) -> Result<f64, CliError> {
         self.measure(over, sessions, &["HGETALL".to_owned(), key()]).await
     }
 
-    /// The same for a write of one field.
+    /// Measures the server CPU time per single-field `HSET` request, in microseconds.
     pub(super) async fn write_us(
         &self,
         over: Over,
@@ -140,7 +143,7 @@ impl Redis {
     }
 }
 
-/// Makes calls with `redis-benchmark`, and tells how many a second.
+/// Sends `command` repeatedly with `redis-benchmark`, and returns the throughput in requests per second.
 pub(super) async fn benchmark(
     reach: &[String],
     pipelined: u32,
@@ -165,12 +168,13 @@ pub(super) async fn benchmark(
     })
 }
 
-/// The last line is `"the command","its rate",…`. Quotes within the command are not escaped.
+/// Parses the throughput from the CSV output of `redis-benchmark`. The last line has the form
+/// `"command","rate",…`, and quotes inside the command are not escaped.
 fn rate(csv: &str) -> Option<f64> {
     csv.lines().last()?.split("\",\"").find_map(|field| field.parse().ok())
 }
 
-/// `redis-benchmark` puts the number of a session in its place.
+/// Returns the session key pattern. `redis-benchmark` replaces `__rand_int__` with a random session number.
 fn key() -> String {
     "session:__rand_int__".to_owned()
 }

@@ -1,4 +1,5 @@
-//! The commands of session libraries at the Redis port of a node and at Redis, each server on one core.
+//! Compares a node's Redis port with Redis, using the commands that session libraries send. Each server is
+//! pinned to one core.
 
 use sojourn_toolkit::cluster::EngineSection;
 use sojourn_toolkit::error::CliError;
@@ -15,32 +16,34 @@ const VALUE_BYTES: usize = 512;
 /// `redis-benchmark` replaces `__rand_int__` with 12 digits, which gives the keys the shape of Express sessions.
 const KEY: &str = "sess:0123456789abcdefghij__rand_int__";
 const JSON_KEY: &str = "sess:json456789abcdefghij__rand_int__";
-/// An Express session in which each write changes one member.
+/// The beginning of an Express session in JSON. Each write changes its `views` field.
 const JSON_START: &str =
     r#"{"cookie":{"originalMaxAge":600000,"httpOnly":true,"path":"/"},"views":"__rand_int__","cart":""#;
 const TTL_S: &str = "3600";
 const KEYS: u32 = 10_000;
-/// Keys of which the memory is measured.
+/// The number of keys in the first memory measurement.
 const MANY_KEYS: u32 = 200_000;
 const MORE_KEYS: u32 = 400_000;
-/// Calls under way on each connection, and the aims for `SET` and `GET`.
+/// The pipeline depths to test, each with its throughput targets for `SET` and `GET`.
 const PIPELINES: [(u32, &str, &str); 2] = [(1, "≥ 1", "≥ 1"), (PIPELINED, "≥ 1.1", "≥ 1.3")];
 const CALLS: u32 = 20_000;
 const PIPELINED: u32 = 16;
-/// The servers take turns, and the median of the ratios counts. The turns are short, since a shared machine changes its
-/// speed from one second to the next.
+/// The number of rounds over which the median throughput ratio is taken. The servers alternate in short
+/// rounds, because a shared machine's speed varies from second to second.
 const ROUNDS: usize = 15;
-/// A node that takes less CPU time in one interval of checkpoints has no work left, in microseconds.
+/// A node counts as idle if it uses less CPU time than this during one `CHECKPOINT_WAIT`, in microseconds.
 const IDLE_CPU_US: u64 = 200_000;
 const IDLE_LOOKS_MAX: usize = 20;
 
-/// How `redis-benchmark` reaches the node, and Redis.
+/// The `redis-benchmark` connection arguments for the node and for Redis, in that order.
 type Servers<'a> = [&'a [String]; 2];
 
-/// Measures nothing if Redis is not installed.
+/// Compares the throughput and memory usage of a node and Redis. Reports nothing if Redis is not installed.
 pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
     let engine = EngineSection { cache_bytes_max: footprint::CACHE_BYTES, ..EngineSection::default() };
     let regions = LOAD_REGIONS.map(String::from).to_vec();
+    // The servers run on the first core and `redis-benchmark` on the others, so that the client does not slow
+    // them down.
     let bed = affinity::on(Cores::First, Bed::with_engine(args, regions, engine)).await?;
     let redis = affinity::on(Cores::First, Redis::start(bed.state(), Persistence::None)).await?;
     if let Some((redis, port)) = redis.zip(bed.redis_port()) {
@@ -72,7 +75,8 @@ async fn rates(servers: Servers<'_>, report: &mut Report) -> Result<(), CliError
     Ok(())
 }
 
-/// Beside a Redis that logs its writes, as a node does.
+/// Compares `SET` throughput with a Redis server that has its append-only file enabled, because a node also
+/// logs its writes.
 async fn logged_rates(servers: Servers<'_>, report: &mut Report) -> Result<(), CliError> {
     for (pipelined, ..) in PIPELINES {
         let figure = format!("SET of a Redis client, {pipelined} at once: rate / Redis with appendonly");
@@ -97,7 +101,7 @@ async fn memory(bed: &Bed, redis: &Redis, servers: Servers<'_>, report: &mut Rep
     let mut data_bytes = Vec::new();
     for keys in [MANY_KEYS, MANY_KEYS + MORE_KEYS] {
         for server in servers {
-            // Keys are drawn: five times as many calls make more than 99 % of them.
+            // Keys are drawn at random, so five requests per key create more than 99% of the keys.
             benchmark(server, PIPELINED, keys, 5 * keys, &set()).await?;
         }
         until_idle(bed).await;
@@ -114,7 +118,8 @@ async fn memory(bed: &Bed, redis: &Redis, servers: Servers<'_>, report: &mut Rep
     Ok(())
 }
 
-/// Waits for the checkpoint and the compaction that follow many writes: both take memory while they run.
+/// Waits for the checkpoint and compaction that follow heavy writes, because both use extra memory while they
+/// run.
 async fn until_idle(bed: &Bed) {
     tokio::time::sleep(2 * CHECKPOINT).await;
     for _ in 0..IDLE_LOOKS_MAX {

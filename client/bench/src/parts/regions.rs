@@ -1,4 +1,4 @@
-//! What happens between regions: bytes and time.
+//! Measures cross-region replication: its network traffic, CPU cost and lag.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,28 +18,29 @@ use crate::load::histogram;
 use crate::report::Report;
 use crate::sessions::{self, Content, NAMESPACE, Users};
 
-/// The parts that need two regions.
+/// The benchmarks that require at least two regions.
 pub(crate) const PARTS: [Part; 3] = [Part::Bytes, Part::Touches, Part::Convergence];
 
 const SESSIONS: usize = 1_000;
 const CALLERS: usize = 64;
-/// The changed value, in bytes.
+/// The size of the attribute value in each write, in bytes.
 const VALUE_BYTES: usize = 20;
 const FIELD: &str = "f0";
-/// Writes one after the other, each alone on its way.
+/// The number of sequential writes used to measure traffic without batching.
 const ALONE: usize = 100;
-/// Time between them: longer than anything waits for company.
+/// The pause between unbatched writes. It is longer than any batching delay, so each write is replicated
+/// separately.
 const ALONE_GAP: Duration = Duration::from_millis(20);
-/// Writes of many callers at once.
+/// The number of writes that concurrent workers send to measure traffic with batching.
 const BATCHED: usize = 50_000;
-/// How long replication runs idle to learn what it sends then.
+/// How long to measure background replication traffic while there are no writes.
 const IDLE: Duration = Duration::from_secs(2);
-/// A write that is not visible by then has failed.
+/// The benchmark fails if a write has not reached the other regions within this time.
 const VISIBLE_MAX: Duration = Duration::from_secs(10);
-/// Looking begins this much before the one-way delay is over.
+/// Polling for a write in the remote region starts this long before the link's one-way latency has elapsed.
 const LOOK_BEFORE: Duration = Duration::from_millis(5);
 
-/// Both ends of the way.
+/// The cross-region benchmarks, with one client in the writing region and one in a remote region.
 pub(crate) struct Regions<'a> {
     bed: &'a Bed,
     args: &'a BenchArgs,
@@ -49,7 +50,7 @@ pub(crate) struct Regions<'a> {
 }
 
 impl<'a> Regions<'a> {
-    /// Makes the sessions and waits until the other region has them.
+    /// Creates the sessions and waits until they have replicated to the other regions.
     pub(crate) async fn prepare(bed: &'a Bed, args: &'a BenchArgs) -> Result<Self, CliError> {
         let Some(other) = bed.other_region() else {
             return Err(CliError::Usage(
@@ -64,7 +65,7 @@ impl<'a> Regions<'a> {
         Ok(regions)
     }
 
-    /// Runs the parts that are wanted.
+    /// Runs the cross-region benchmarks that the command line selects.
     pub(crate) async fn run(&self, progress: &Progress, report: &mut Report) {
         if self.args.wants(&[Part::Convergence]) {
             let part = "cross-region replication lag";
@@ -80,22 +81,22 @@ impl<'a> Regions<'a> {
         }
     }
 
-    /// A client of the writing region.
+    /// Returns the client connected to the region that receives the writes.
     pub(super) fn near(&self) -> &Client {
         &self.near
     }
 
-    /// What was asked for.
+    /// Returns the command-line arguments of `sojourn bench`.
     pub(super) fn args(&self) -> &BenchArgs {
         self.args
     }
 
-    /// How many regions the writing one sends to.
+    /// Returns the number of regions that the writing region replicates to.
     pub(super) fn remote_regions(&self) -> f64 {
         self.bed.state().regions.len().saturating_sub(1).max(1) as f64
     }
 
-    /// What is sent while nobody writes.
+    /// Measures the cross-region traffic while there are no writes, in bytes per second.
     pub(super) async fn idle_per_s(&self) -> Result<f64, CliError> {
         let before = self.sent_bytes().await?;
         tokio::time::sleep(IDLE).await;
@@ -128,7 +129,8 @@ impl<'a> Regions<'a> {
         Ok(())
     }
 
-    /// Bytes sent for each of so many writes in a row, without what is sent anyway.
+    /// Performs `writes` sequential writes and returns the cross-region bytes per write, excluding idle
+    /// traffic.
     async fn cost(
         &self,
         idle_per_s: f64,
@@ -159,13 +161,13 @@ impl<'a> Regions<'a> {
         Ok(())
     }
 
-    /// What the writing region has sent so far, in bytes before TLS.
+    /// Returns the total bytes that the writing region has sent to other regions, excluding TLS overhead.
     pub(super) async fn sent_bytes(&self) -> Result<f64, CliError> {
         let statuses = self.bed.statuses(&self.near, Some(self.bed.region())).await?;
         Ok(statuses.iter().map(|status| status.wan_sent_bytes_total).sum::<u64>() as f64)
     }
 
-    /// CPU time of all nodes of other regions so far, in microseconds.
+    /// Returns the total CPU time of all nodes outside the writing region, in microseconds.
     async fn far_cpu_us(&self) -> Result<f64, CliError> {
         let all = self.bed.statuses(&self.near, None).await?;
         let is_far = |status: &&GetStatusResponse| {
@@ -174,7 +176,7 @@ impl<'a> Regions<'a> {
         Ok(all.iter().filter(is_far).map(|status| status.cpu_us_total).sum::<u64>() as f64)
     }
 
-    /// Waits until nothing is on its way any more.
+    /// Waits until no node reports any replication lag.
     pub(super) async fn quiet(&self) -> Result<(), CliError> {
         let started = host::now();
         while started.elapsed() < VISIBLE_MAX {
@@ -208,9 +210,10 @@ impl<'a> Regions<'a> {
         Ok(())
     }
 
-    /// From the moment a write is sent until a plain read in the other region shows it.
+    /// Sends one write and returns the time until a plain read in the remote region returns its value.
     async fn visible_after(&self, number: usize) -> Result<Duration, CliError> {
         let id = &self.sessions[number % self.sessions.len()];
+        // The offset keeps this value distinct from all values that the traffic benchmark writes.
         let marker = value(BATCHED + ALONE + number);
         let sent_at = host::now();
         self.near.update(NAMESPACE, id, Changes::new().set(FIELD, marker.clone())).await?;
@@ -218,7 +221,7 @@ impl<'a> Regions<'a> {
         while sent_at.elapsed() < VISIBLE_MAX {
             let read = match self.far.get(NAMESPACE, id).await {
                 Ok(read) => read,
-                // The session itself may be on its way.
+                // The session itself may not have replicated yet.
                 Err(error) if error.is_gone() || error.is_retryable() => continue,
                 Err(error) => return Err(error.into()),
             };

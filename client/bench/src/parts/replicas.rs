@@ -1,4 +1,4 @@
-//! What each further replica in a region adds to a write.
+//! Measures the CPU time that each additional replica in a region adds to a write.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::tls;
 const SESSIONS: usize = 10_000;
 const REPLICAS: u16 = 3;
 
-/// Measures a region of one node, and one of three that hold each session.
+/// Compares a single-node region with a three-node region in which every node stores every session.
 pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
     let (one_us, _) = measure(args, 1, report).await?;
     let (all_us, echo_us) = measure(args, REPLICAS, report).await?;
@@ -30,7 +30,8 @@ pub(crate) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     Ok(())
 }
 
-/// CPU time of all nodes for a write, and of the bare echo for a message of its size.
+/// Returns the CPU time of all nodes per write and, if measured, the echo server's CPU time per message of
+/// the same size. Both are in microseconds.
 async fn measure(args: &BenchArgs, nodes: u16, report: &mut Report) -> Result<(f64, Option<f64>), CliError> {
     let args = BenchArgs { nodes, ..args.clone() };
     let bed = Bed::temporary(&args, LOAD_REGIONS.map(String::from).to_vec()).await?;

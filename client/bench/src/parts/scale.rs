@@ -1,4 +1,4 @@
-//! What an idle node costs as its cluster grows.
+//! Measures how the resource usage of an idle node grows with the cluster size.
 
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::progress::Progress;
@@ -11,9 +11,11 @@ use crate::report::Report;
 use crate::sessions::{self, Content, Users};
 
 const REGIONS: [&str; 5] = ["eu", "us", "ap", "sa", "af"];
-/// Regions, and nodes in each. More processes overload a small machine; the simulator runs larger clusters.
+/// The cluster sizes to measure, as (regions, nodes per region). More processes would overload a small
+/// machine, so larger clusters are left to the simulator.
 const SIZES: [(usize, u16); 3] = [(1, 3), (3, 3), (5, 5)];
-/// Written in each region, so that each partition's version vector has entries of all regions.
+/// The number of sessions created in each region, so that every partition's version vector has entries from
+/// all regions.
 const SESSIONS: usize = 1_000;
 
 pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) {

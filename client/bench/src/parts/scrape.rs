@@ -1,4 +1,4 @@
-//! What Prometheus does to a node, only more often.
+//! Scrapes the Prometheus metrics of the benchmark's nodes.
 
 use std::io;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::bed::Bed;
 
 const PACE: Duration = Duration::from_secs(1);
 
-/// Asks for a node's metrics each second, until that fails.
+/// Scrapes a node's metrics once per second, and returns the first error.
 pub(super) async fn scrape_on(address: &str) -> CliError {
     loop {
         if let Err(error) = scrape(address).await {
@@ -21,7 +21,7 @@ pub(super) async fn scrape_on(address: &str) -> CliError {
     }
 }
 
-/// The bytes that all nodes have sent each other for a purpose, such as `gossip`.
+/// Returns the total bytes that all nodes have sent to each other for `purpose`, such as `gossip`.
 pub(super) async fn sent_bytes(bed: &Bed, purpose: &str) -> Result<f64, CliError> {
     let series = format!("sojourn_sent_bytes_total{{purpose=\"{purpose}\"}} ");
     let mut sum = 0.0;

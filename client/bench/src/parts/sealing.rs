@@ -1,4 +1,5 @@
-//! What it costs to seal whatever goes to the disk. Nodes always do, so the store is measured by itself.
+//! Measures the CPU overhead of encryption at rest. Nodes always encrypt, so this benchmark uses the store
+//! directly.
 
 use std::sync::Arc;
 
@@ -9,15 +10,17 @@ use sojourn_toolkit::error::CliError;
 use crate::proc;
 use crate::report::Report;
 
-/// The two stores take turns.
+/// The number of measurement rounds. Each round writes to the unencrypted store and then to the encrypted
+/// store.
 const TURNS: u64 = 3;
 const BATCHES: u64 = 60;
-/// A checkpoint writes many records at once.
+/// The number of records in each batch. Batches are large to resemble a checkpoint.
 const RECORDS: u64 = 1_000;
-/// The record of a session of 8 attributes of 64 bytes.
+/// The record size of a session with 8 attributes of 64 bytes each.
 const RECORD_BYTES: usize = 700;
 
-/// Writes the same records to a store that seals them and to one that does not.
+/// Writes the same records to an encrypted and an unencrypted store, and reports the ratio of their CPU
+/// times.
 pub(crate) fn run(report: &mut Report) -> Result<(), CliError> {
     let folder =
         || tempfile::tempdir().map_err(|error| CliError::io("cannot create a temporary directory", error));
@@ -48,7 +51,7 @@ fn failed(error: StoreError) -> CliError {
     CliError::Failed(format!("storage error: {error}"))
 }
 
-/// Records of other sessions each time, as their keys are hashes.
+/// Builds a batch of new records. Their keys are scattered like real session keys, which are hashes.
 fn batch(number: u64) -> Batch {
     let mut batch = Batch::default();
     for record in 0..RECORDS {

@@ -1,4 +1,4 @@
-//! What touches cost between regions: each of them sent, and coalesced.
+//! Measures the cross-region traffic per touch, with and without coalescing.
 
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
 use std::time::Duration;
@@ -13,44 +13,47 @@ use super::regions::Regions;
 use crate::report::Report;
 use crate::sessions::{Content, NAMESPACE};
 
-/// Sessions in use at the same time.
+/// The number of concurrently active sessions.
 const SESSIONS: u32 = 2_000;
-/// Time between two calls about a session: on the average, at least and at most.
+/// The mean time between two requests for the same session, in milliseconds.
 const GAP_MS: u64 = 400;
 const GAP_MS_MIN: u64 = 200;
 const GAP_MS_MAX: u64 = 600;
-/// One call in so many is a read, all others are touches.
+/// On average, one in this many requests is a read. The rest are touches.
 const READ_ONE_IN: u32 = 10;
-/// A twentieth of it is less than any gap, so that each touch is sent.
+/// An idle timeout at which every touch is replicated. Touches are coalesced within 1/20 of the idle timeout,
+/// which here is shorter than any request interval.
 const IDLE_MS_SHORT: u64 = 3_000;
-/// To the gap as the default of 30 minutes is to ten seconds between two clicks: time goes 25 times faster.
+/// An idle timeout at which most touches are coalesced. It models the default of 30 minutes with one click
+/// every 10 seconds, sped up 25 times.
 const IDLE_MS_LONG: u64 = GAP_MS * 180;
-/// Over which sessions begin: between two touches of a session that are sent, so that they spread evenly.
+/// The period over which the sessions are created. It equals one coalescing window, so that replicated
+/// touches are spread evenly over time.
 const SPREAD: Duration = Duration::from_millis(IDLE_MS_LONG / 20);
-/// From the first session until all are in use.
+/// The time from creating the first session until all sessions are active.
 const WARMUP: Duration = SPREAD.saturating_add(Duration::from_secs(1));
-/// Three times as long as between two that are sent.
+/// How long traffic is measured. It covers three coalescing windows of the long idle timeout.
 const MEASURED: Duration = Duration::from_secs(12);
 
 const MEASURING: u8 = 1;
 const OVER: u8 = 2;
 
-/// What the users share.
+/// The benchmark phase and the touch counters, shared by all simulated users.
 #[derive(Default)]
 struct Counts {
     phase: AtomicU8,
     touches: AtomicU64,
-    /// Those that moved a deadline; the others change nothing.
+    /// The number of touches that extended a deadline. Other touches change nothing and are not replicated.
     moved: AtomicU64,
 }
 
 struct Cost {
     bytes: f64,
-    /// The share of touches that were sent.
+    /// The fraction of touches that were replicated, from 0 to 1.
     sent: f64,
 }
 
-/// Measures both kinds one after the other.
+/// Measures the traffic per touch without coalescing and then with coalescing.
 pub(super) async fn run(regions: &Regions<'_>, report: &mut Report) -> Result<(), CliError> {
     let each = cost(regions, IDLE_MS_SHORT).await?;
     let coalesced = cost(regions, IDLE_MS_LONG).await?;
@@ -75,7 +78,8 @@ async fn cost(regions: &Regions<'_>, idle_timeout_ms: u64) -> Result<Cost, CliEr
     Ok(Cost { bytes: sent_bytes / touches / regions.remote_regions(), sent: moved / touches })
 }
 
-/// What was sent while measuring, without what is sent anyway.
+/// Waits for the warm-up, runs the measurement phase, and returns the bytes sent during it, excluding idle
+/// traffic.
 async fn measured(regions: &Regions<'_>, counts: &Counts, idle_per_s: f64) -> Result<f64, CliError> {
     tokio::time::sleep(WARMUP).await;
     let (before, started) = (regions.sent_bytes().await?, host::now());
@@ -86,7 +90,8 @@ async fn measured(regions: &Regions<'_>, counts: &Counts, idle_per_s: f64) -> Re
     Ok(regions.sent_bytes().await? - before - idle_per_s * started.elapsed().as_secs_f64())
 }
 
-/// One user, who logs in and then clicks now and then.
+/// Simulates a user who creates a session and then sends requests at random intervals until the measurement
+/// ends.
 async fn user(
     regions: &Regions<'_>,
     number: u32,

@@ -1,4 +1,4 @@
-//! Whether memory grows while sessions come and go.
+//! Checks whether memory usage grows while sessions are continually created and expire.
 
 use std::time::Duration;
 
@@ -14,16 +14,18 @@ use crate::sessions::{self, Content};
 
 const SESSIONS: usize = 10_000;
 const CALLERS: usize = 64;
-/// A session's life, and the time in which it is removed after its end.
+/// The absolute timeout of each session.
 const LIFE: Duration = Duration::from_secs(5);
 const REMOVAL_MARGIN_MS: u64 = 1_000;
 const SWEEP_INTERVAL_MS: u64 = 2_000;
 const ROUNDS: usize = 18;
-/// The first rounds fill what every process fills once: the newest part of the log, and what feeds remember.
+/// The number of initial rounds excluded from the growth measurement. They fill the bounded buffers for the
+/// log's tail and the change feed.
 const FIRST_ROUNDS: usize = 9;
 const LOOK: Duration = Duration::from_millis(250);
 
-/// In each round the same users log in, and their sessions end.
+/// Measures memory growth over several rounds. In each round, the same users log in and their sessions
+/// expire.
 pub(crate) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) -> Result<(), CliError> {
     let engine = EngineSection {
         removal_margin_ms: Some(REMOVAL_MARGIN_MS),

@@ -1,4 +1,4 @@
-//! What a region has of the sessions that users remember.
+//! Verifies that a region's sessions match the writes that were acknowledged to the simulated users.
 
 use std::time::Duration;
 
@@ -8,13 +8,14 @@ use sojourn_toolkit::host;
 use super::user::{Fault, Kept, VISITS};
 use super::{Found, since_ms};
 
-/// Sessions asked for together.
+/// The number of sessions read in one batch request.
 const BATCH: usize = 200;
 
-/// How long replication may take to bring the rest.
+/// How long to wait for replication to deliver outstanding writes, in milliseconds.
 const PATIENCE_MS: u64 = 60_000;
 
-/// Asks for all, and again for those that are not as they should be, until they are or time is up.
+/// Reads all tracked sessions from the client's region and counts the anomalies. Rereads incorrect sessions
+/// until they are correct or `REPLICATION_TIMEOUT_MS` elapses.
 pub(super) async fn look(client: &Client, namespace: &str, kept: &[Kept]) -> Found {
     let mut wrong: Vec<(&Kept, Fault)> = Vec::new();
     let mut unseen: Vec<&Kept> = kept.iter().collect();
@@ -36,7 +37,7 @@ pub(super) async fn look(client: &Client, namespace: &str, kept: &[Kept]) -> Fou
 async fn faults<'k>(client: &Client, namespace: &str, batch: &[&'k Kept]) -> Vec<(&'k Kept, Fault)> {
     let ids: Vec<_> = batch.iter().map(|kept| kept.id.clone()).collect();
     let Ok(answers) = client.batch_get(namespace, &ids).await else {
-        // A region that does not answer has not shown that it has them.
+        // If the read fails, the region has not proved that it has these sessions.
         return batch.iter().map(|kept| (*kept, Fault::Lost)).collect();
     };
     let judge = |(kept, answer): (&&'k Kept, Result<Read, Error>)| {

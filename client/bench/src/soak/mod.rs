@@ -1,5 +1,5 @@
-//! `sojourn soak`: users at work while something is done to the cluster, and a look at the end at
-//! whether all regions have what was acknowledged to them.
+//! `sojourn soak`: runs simulated users during an operation such as an upgrade, and then verifies that every
+//! region has all acknowledged writes.
 
 pub mod args;
 mod check;
@@ -21,34 +21,36 @@ use tokio::task::JoinSet;
 use self::user::{Kept, User};
 use crate::soak::args::SoakArgs;
 
-/// How long a call may take: longer than a node that comes back takes to do so.
+/// The timeout of each request. It is longer than a node takes to restart.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What users have seen of their calls.
+/// Statistics about the requests that simulated users have sent.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct Calls {
+    /// The total number of requests.
     calls: u64,
-    /// Those that failed, by reason.
+    /// The number of failed requests, by error message.
     failed: BTreeMap<String, u64>,
-    /// Additions of which nobody can say whether they were made, since the node that could is gone.
+    /// The number of counter increments whose outcome is unknown, because the node became unavailable or the
+    /// request timed out.
     unknown: u64,
-    /// Writes that were made, and that most replicas of the region did not confirm in time.
+    /// The number of writes that were applied, but that a local quorum did not confirm in time.
     partial: u64,
     slowest_ms: u64,
 }
 
-/// What one region shows at the end.
+/// The numbers of incorrect sessions that the final verification found in one region.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Found {
-    /// Sessions that should live and do not, or lack an acknowledged write.
+    /// The number of sessions that are missing, unreadable or lack an acknowledged write.
     lost: usize,
-    /// Sessions with a write that came twice.
+    /// The number of sessions in which a write was applied twice.
     doubled: usize,
-    /// Sessions that were ended and live.
+    /// The number of logged-out sessions that the region still accepts.
     back: usize,
 }
 
-/// The outcome.
+/// The result of a soak test: its request statistics and the anomalies in each region.
 #[derive(Clone, Debug, Serialize)]
 struct Report {
     #[serde(flatten)]
@@ -58,7 +60,7 @@ struct Report {
     regions: BTreeMap<String, Found>,
 }
 
-/// Puts users to work until told to stop, then looks at what is there.
+/// Runs simulated users until the duration elapses or a signal arrives, and then verifies every region.
 pub async fn run(place: &Place, args: SoakArgs, output: &Output) -> Result<(), CliError> {
     let state = place.state().await?;
     let stop = Arc::new(AtomicBool::new(false));
@@ -81,7 +83,7 @@ pub async fn run(place: &Place, args: SoakArgs, output: &Output) -> Result<(), C
     stop.store(true, Ordering::Relaxed);
     tokio::select! {
         report = report(place, &args.namespace, users, output) => tell(report?, output),
-        // Told again, it does not look.
+        // A further signal skips the rest of the verification.
         () = told_to_end(&mut terminate) => Err(CliError::Failed("interrupted before every region was verified".to_owned())),
     }
 }
@@ -89,12 +91,12 @@ pub async fn run(place: &Place, args: SoakArgs, output: &Output) -> Result<(), C
 async fn told_to_end(terminate: &mut Signal) {
     tokio::select! {
         _ = terminate.recv() => {}
-        // An error means that there is no Ctrl-C.
+        // An error means that Ctrl-C cannot be detected, so it only disables this branch.
         Ok(()) = tokio::signal::ctrl_c() => {}
     }
 }
 
-/// What users have seen, and what each region has of it.
+/// Waits for the simulated users to finish, and verifies their sessions in every region.
 async fn report(
     place: &Place,
     namespace: &str,
@@ -108,7 +110,7 @@ async fn report(
         kept.extend(sessions);
     }
     output.note(format!("sent {} requests; verifying {} sessions in every region", calls.calls, kept.len()));
-    // Regions may have come and gone.
+    // Reload the state, because regions may have been added or removed during the run.
     let state = place.state().await?;
     let mut regions = BTreeMap::new();
     for region in &state.regions {
@@ -171,7 +173,7 @@ fn tell(report: Report, output: &Output) -> Result<(), CliError> {
     ))
 }
 
-/// How long something has taken, in milliseconds.
+/// Returns the milliseconds that have elapsed since `start`.
 fn since_ms(began: tokio::time::Instant) -> u64 {
     u64::try_from(host::now().saturating_duration_since(began).as_millis()).unwrap_or(u64::MAX)
 }

@@ -1,4 +1,4 @@
-//! One user, who makes sessions, uses them and ends them.
+//! A simulated user who creates, uses and revokes sessions.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -11,46 +11,48 @@ use tokio::time::MissedTickBehavior;
 
 use super::{Calls, since_ms};
 
-/// The counter of each session.
+/// The name of the counter that is incremented on each visit to a session.
 pub(super) const VISITS: &str = "visits";
 
-/// Five calls are made in this time.
+/// The time between a user's rounds. Each round sends up to five requests.
 const ROUND: Duration = Duration::from_millis(50);
 
-/// Of so many sessions of a user the oldest is ended.
+/// A user who has more live sessions than this revokes the oldest one.
 const LIVE_MAX: usize = 200;
 
-/// One round in this many ends a session even below [`LIVE_MAX`], so that a short run checks logouts too.
+/// A user revokes a session once in this many rounds even below [`LIVE_SESSIONS_MAX`], so that short runs
+/// also check logouts.
 const LOGOUT_EVERY: usize = 4;
 
-/// Sessions that a user makes at most: later rounds use those that are there.
+/// The maximum number of sessions that a user creates. Later rounds reuse the existing sessions.
 const SESSIONS_MAX: usize = 20_000;
 
-/// A majority of a region has each write when it is acknowledged: no single node takes it along.
+/// The consistency level of creates, increments and logouts. A quorum ensures that losing one node loses no
+/// acknowledged write.
 const LEVEL: Consistency = Consistency::LocalQuorum;
 
-/// Whether a session was ended.
+/// Whether a user has revoked a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     No,
-    /// Its end was acknowledged.
+    /// The revocation was acknowledged.
     Yes,
-    /// Its end was asked for, and nobody can say what came of it.
+    /// The revocation request failed, so it may or may not have been applied.
     Maybe,
 }
 
-/// What a user knows of a session.
+/// A session's expected state, based on the responses that its user received.
 #[derive(Clone, Debug)]
 pub(crate) struct Kept {
     pub(super) id: SessionId,
-    /// Acknowledged additions to its counter.
+    /// The number of acknowledged increments of the session's counter.
     visits: i64,
-    /// Additions that failed: they may have been made.
+    /// The number of increments that returned an error, and that may still have been applied.
     doubtful: i64,
     end: End,
 }
 
-/// What a region shows of a session.
+/// A way in which a region's copy of a session contradicts the acknowledged writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     Lost,
@@ -63,7 +65,8 @@ impl Kept {
         self.end == End::Yes
     }
 
-    /// What is wrong with how often a session was visited by a region's account; `None`: it is not there.
+    /// Compares the visit count that a region returned with the expected state, and returns any anomaly.
+    /// `visits` is `None` if the region does not have the session.
     pub(super) fn judge(&self, visits: Option<i64>) -> Option<Fault> {
         match (self.end, visits) {
             (End::Yes, Some(_)) => Some(Fault::Back),
@@ -82,7 +85,7 @@ pub(super) struct User {
     namespace: String,
     calls: Calls,
     sessions: Vec<Kept>,
-    /// How many of the sessions, from the first one on, were ended.
+    /// The number of sessions at the start of `sessions` for which a revocation has been sent.
     ended: usize,
 }
 
@@ -92,7 +95,7 @@ impl User {
         Self { client, namespace, calls, sessions: Vec::new(), ended: 0 }
     }
 
-    /// Works until told to stop.
+    /// Sends requests until `stop` is set, and returns the request statistics and the tracked sessions.
     pub(super) async fn work(mut self, stop: Arc<AtomicBool>) -> (Calls, Vec<Kept>) {
         let mut rounds = tokio::time::interval(ROUND);
         rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -104,6 +107,7 @@ impl User {
             }
             let live = self.sessions.len() - self.ended;
             turn += 1;
+            // `checked_rem` returns `None` if there are no live sessions to visit.
             if let Some(index) = (turn * 7usize).checked_rem(live) {
                 self.visit(self.ended + index).await;
             }
@@ -149,7 +153,8 @@ impl Calls {
         outcome.map_err(|error| self.fail(&error)).ok()
     }
 
-    /// An addition is made by one node and repeated at no other one, or it might come twice.
+    /// Sends a counter increment and records its outcome. An increment is never retried on another node,
+    /// because it could be applied twice, so a lost response counts as unknown instead of failed.
     async fn count_addition<T>(&mut self, call: impl Future<Output = Result<T, Error>>) -> Option<T> {
         match self.time(call).await {
             Err(Error::Unavailable(_) | Error::DeadlineExceeded) => {
@@ -170,7 +175,7 @@ impl Calls {
 
     fn fail(&mut self, error: &Error) {
         match error {
-            // Neither a success nor a failure.
+            // A partial success counts as neither a success nor a failure.
             Error::Partial(_) => self.partial += 1,
             error => *self.failed.entry(error.to_string()).or_default() += 1,
         }

@@ -1,4 +1,4 @@
-//! `sojourn backup`.
+//! The `sojourn backup` command, which exports every namespace into a new backup directory.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -17,7 +17,8 @@ use crate::args::BackupArgs;
 use crate::export::{CheckedFile, ExportKey, export_one, read_key};
 use crate::times::{moment, stamp};
 
-/// A region whose logouts lag by more than this gets a warning, in milliseconds.
+/// The revocation lag, in milliseconds, above which the backup warns that a region's recent logouts may be
+/// missing.
 const USUAL_LAG_MS: u64 = 10_000;
 
 pub(crate) async fn backup(place: &Place, args: BackupArgs, output: &Output) -> Result<(), CliError> {
@@ -25,11 +26,15 @@ pub(crate) async fn backup(place: &Place, args: BackupArgs, output: &Output) -> 
     let client = args.copy.asked.client(place).await?;
     let unwritable = |error| CliError::file("cannot write to", &args.dir, error);
     std::fs::create_dir_all(&args.dir).map_err(unwritable)?;
-    // It gets its name once it is complete, so a backup that was interrupted is never taken for one.
+    // Write to a hidden directory and rename it at the end, so that an interrupted backup is never mistaken
+    // for a complete one.
     let partial = tempfile::Builder::new().prefix(".partial-").tempdir_in(&args.dir).map_err(unwritable)?;
 
     let began_at_ms = host::unix_ms();
-    // Unlike the list of members, the layout needs no role that can also remove nodes.
+    // Use the layout instead of the member list, because listing members requires a role that can also remove
+    // nodes.
+    // Measure the lag before exporting, so that the manifest does not claim logouts that arrive during the
+    // export.
     let logouts_until_ms = logouts_until_ms(&client, &client.layout().await?.nodes, began_at_ms).await;
     let mut files = Vec::new();
     for namespace in client.namespaces_with_tombstones().await?.into_keys() {
@@ -41,6 +46,8 @@ pub(crate) async fn backup(place: &Place, args: BackupArgs, output: &Output) -> 
 
     let dir = unused_name(&args.dir, &stamp(began_at_ms));
     let sync = |dir: &Path| File::open(dir)?.sync_all();
+    // Sync the contents before the rename, and the parent afterward, so that the backup survives a crash
+    // intact.
     sync(partial.path())
         .and_then(|()| std::fs::rename(partial.path(), &dir))
         .and_then(|()| sync(&args.dir))
@@ -49,7 +56,8 @@ pub(crate) async fn backup(place: &Place, args: BackupArgs, output: &Output) -> 
     Ok(())
 }
 
-/// For each region, the age of its logouts at the node that lags most.
+/// Returns, for each region, the Unix time in milliseconds up to which its logouts have reached every active
+/// node that responds. The value is `None` if the region's revocation lag is unknown.
 async fn logouts_until_ms(client: &Client, members: &[Member], now_ms: u64) -> BTreeMap<String, Option<u64>> {
     let active: Vec<&Member> = members.iter().filter(|member| member.state() == NodeState::Active).collect();
     let statuses =
@@ -57,12 +65,14 @@ async fn logouts_until_ms(client: &Client, members: &[Member], now_ms: u64) -> B
     let ages: Vec<_> = statuses.into_iter().flatten().flat_map(|status| status.revocations_ages).collect();
     let until_ms = |region: &str| {
         let ages = ages.iter().filter(|age| age.region == region);
+        // `None` sorts first, so the result is unknown as soon as one node does not know its lag.
         ages.map(|age| Some(now_ms.saturating_sub(age.age_ms?))).min().flatten()
     };
     active.iter().map(|member| (member.region.clone(), until_ms(&member.region))).collect()
 }
 
-/// Exports a namespace and reads the file back. None if its last record has been removed since it was listed.
+/// Exports a namespace, and verifies the file by reading it back. Returns `None` if the namespace has become
+/// empty since it was listed.
 async fn export_checked(
     client: &Client,
     namespace: String,

@@ -1,4 +1,4 @@
-//! Finds and checks the backups and export files that paths name.
+//! Finds and verifies the backups and export files to restore from.
 
 use std::path::{Path, PathBuf};
 
@@ -8,16 +8,18 @@ use sojourn_toolkit::progress::Progress;
 use super::manifest::{FILE_NAME, Manifest};
 use crate::export::{CheckedFile, ExportKey};
 
-/// A backup, or an export file on its own.
+/// A verified backup or standalone export file.
 pub(super) struct Source {
     pub(super) path: PathBuf,
     pub(super) began_at_ms: u64,
-    /// Until when it has the logouts of all regions; none if that is not known.
+    /// The Unix time in milliseconds up to which this source contains the logouts of all regions, or `None`
+    /// if unknown.
     pub(super) logouts_until_ms: Option<u64>,
     pub(super) files: Vec<CheckedFile>,
 }
 
-/// What a path holds: it is a backup, an export file, or a directory with several of these.
+/// Finds and verifies the sources at `path`, which may be a backup, an export file, or a directory that
+/// contains several of them.
 pub(super) fn sources(path: &Path, key: &ExportKey, progress: &Progress) -> Result<Vec<Source>, CliError> {
     if !path.is_dir() || is_backup(path) {
         return Ok(vec![check(path, key, progress)?]);

@@ -1,4 +1,5 @@
-//! The manifest says which files make up a backup, so that a missing or exchanged one is noticed.
+//! The backup manifest. It lists the backup's files and their checksums, so that a missing or replaced file
+//! is detected.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -13,13 +14,16 @@ use crate::export::ExportKey;
 pub(super) const FILE_NAME: &str = "manifest.json";
 const VERSION: u32 = 1;
 
+/// A backup's origin, timestamps and list of files.
 #[derive(Deserialize, Serialize)]
 pub(super) struct Manifest {
     pub(super) cluster_id: String,
-    /// In milliseconds since the Unix epoch, as all times here.
+    /// When the backup started, in milliseconds since the Unix epoch.
     pub(super) began_at_ms: u64,
+    /// When the backup finished, in milliseconds since the Unix epoch.
     pub(super) finished_at_ms: u64,
-    /// By region, until when the backup has all its logouts; none if the nodes could not tell.
+    /// For each region, the Unix time in milliseconds up to which the backup contains all of that region's
+    /// logouts. `None` if the nodes could not report it.
     pub(super) logouts_until_ms: BTreeMap<String, Option<u64>>,
     pub(super) files: Vec<ListedFile>,
 }
@@ -27,17 +31,22 @@ pub(super) struct Manifest {
 #[derive(Deserialize, Serialize)]
 pub(super) struct ListedFile {
     pub(super) namespace: String,
+    /// The name of the export file in the backup directory.
     pub(super) name: String,
+    /// The number of records in the file, excluding tombstones.
     pub(super) records: u64,
     pub(super) tombstones: u64,
+    /// The BLAKE3 checksum of the file, in hexadecimal.
     pub(super) blake3: String,
 }
 
 #[derive(Deserialize, Serialize)]
 struct Signed<M> {
     version: u32,
+    /// The manifest that `mac` authenticates.
     backup: M,
-    /// Of `backup` as compact JSON, so that line endings and indentation do not matter.
+    /// The MAC of `backup`, in hexadecimal. It is computed over compact JSON, so line endings and indentation
+    /// do not affect it.
     mac: String,
 }
 
@@ -53,12 +62,13 @@ impl Manifest {
         write().map_err(|error| CliError::file("cannot write", &path, error))
     }
 
-    /// Reads a manifest, and checks it and the checksums of its files.
+    /// Reads the manifest in `dir`, and verifies its MAC and the checksum of every file that it lists.
     pub(super) fn read(dir: &Path, key: &ExportKey) -> Result<Self, CliError> {
         let path = dir.join(FILE_NAME);
         let unusable = |why: String| CliError::Failed(format!("cannot use {}: {why}", path.display()));
         let text =
             sojourn_files::text::read(&path).map_err(|error| CliError::file("cannot read", &path, error))?;
+        // Parse the body as untyped JSON first, so that a newer format is reported as an unsupported version.
         let signed: Signed<serde_json::Value> =
             serde_json::from_str(&text).map_err(|error| unusable(error.to_string()))?;
         if signed.version != VERSION {
@@ -83,7 +93,8 @@ impl Manifest {
         Ok(manifest)
     }
 
-    /// Until when the backup has the logouts of all regions; none if that is not known.
+    /// Returns the Unix time in milliseconds up to which the backup contains the logouts of all regions, or
+    /// `None` if that is unknown for any region.
     pub(super) fn all_logouts_until_ms(&self) -> Option<u64> {
         self.logouts_until_ms
             .values()

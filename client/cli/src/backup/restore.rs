@@ -1,4 +1,4 @@
-//! `sojourn restore`.
+//! The `sojourn restore` command, which verifies backups and imports them into a cluster.
 
 use std::cmp::Reverse;
 
@@ -14,7 +14,9 @@ use crate::args::RestoreArgs;
 use crate::export::{LATER_LOGOUTS, import_files, read_key, show_counts};
 use crate::times::{from_now, moment};
 
-/// `place` is asked only for a restore, so that a backup can be verified on a machine without a cluster.
+/// Verifies the given backups, and imports them unless `--verify` is set.
+///
+/// Calls `resolve_target` only to import, so that a backup can be verified on a machine without a cluster.
 pub(crate) async fn restore(
     place: impl FnOnce() -> Result<Place, CliError>,
     args: RestoreArgs,
@@ -35,6 +37,8 @@ pub(crate) async fn restore(
         return Ok(());
     }
     let client = args.copy.asked.client(&place()?).await?;
+    // Import all sources together, so that the logouts in a newer backup are applied before the sessions in
+    // an older one.
     let files: Vec<_> = found.into_iter().flat_map(|source| source.files).collect();
     let taken = import_files(&client, &files, &key, output).await?;
     output.json(&show_counts(described, &taken, output));
@@ -46,7 +50,8 @@ pub(crate) async fn restore(
     }
 }
 
-/// Lists the sources, newest first, and says what their age means.
+/// Prints the sources, which must be sorted newest first, and warns that later logouts are missing. Returns
+/// the same list as JSON.
 fn describe(found: &[Source], output: &Output) -> serde_json::Value {
     let now_ms = host::unix_ms();
     let mut table = Table::new(["BACKUP", "CREATED", "RECORDS", "TOMBSTONES"]);

@@ -1,4 +1,4 @@
-//! `sojourn access`.
+//! The `sojourn access` command, which tests a grants file offline.
 
 use serde_json::json;
 use sojourn_node::access::{Grants, METHODS, Role, method, role_of};
@@ -7,7 +7,7 @@ use sojourn_toolkit::output::Output;
 
 use crate::args::AccessCommand;
 
-/// Tells what a file of grants says.
+/// Reports whether a grants file allows a client to call a method, and fails if it does not.
 pub(crate) fn run(command: AccessCommand, output: &Output) -> Result<(), CliError> {
     let AccessCommand::Test { client, method: name, argument, namespace, grants: path } = command;
     let namespace = argument.or(namespace);

@@ -1,4 +1,4 @@
-//! `sojourn archive`.
+//! The `sojourn archive` command, which saves revoked and expired sessions to JSON Lines files.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -13,10 +13,10 @@ use sojourn_toolkit::output::Output;
 use super::feed;
 use crate::args::ArchiveArgs;
 
-/// How often the place is kept while nothing ends.
+/// How often the cursor is saved while no events arrive.
 const CURSOR_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Writes ended sessions into files until Ctrl-C, or a number of them.
+/// Appends revoked and expired sessions to the archive, until Ctrl-C or until `--count` sessions are written.
 pub(crate) async fn run(place: &Place, args: ArchiveArgs, output: &Output) -> Result<(), CliError> {
     std::fs::create_dir_all(&args.dir)
         .map_err(|error| CliError::file("cannot create directory", &args.dir, error))?;
@@ -28,6 +28,7 @@ pub(crate) async fn run(place: &Place, args: ArchiveArgs, output: &Output) -> Re
         call = call.from_cursor(cursor);
     }
     let mut watch = call.await?;
+    // Save the starting position now, so that a restart before the first event does not skip anything.
     feed::write_cursor(&cursor_file, &watch.cursor())?;
     let mut files = Files::open(&args.dir, args.file_bytes_max)?;
     output.note(format!("archiving namespace {namespace} to {}; press Ctrl-C to stop", args.dir.display()));
@@ -39,7 +40,8 @@ pub(crate) async fn run(place: &Place, args: ArchiveArgs, output: &Output) -> Re
             files.write(&feed::to_json(event).to_string())?;
             written += u64::from(!matches!(event.kind, WatchKind::Missed { .. }));
         }
-        // First what was told, then that it was.
+        // Sync the events before advancing the cursor. A crash in between then repeats events instead of
+        // losing them.
         files.sync()?;
         feed::write_cursor(&cursor_file, &watch.cursor())?;
         left = left.saturating_sub(written);
@@ -47,7 +49,8 @@ pub(crate) async fn run(place: &Place, args: ArchiveArgs, output: &Output) -> Re
     Ok(())
 }
 
-/// The next events; none of them after a while without any; nothing after Ctrl-C.
+/// Waits for the next batch of events. Returns an empty batch after `CURSOR_SAVE_INTERVAL` without events,
+/// and `None` on Ctrl-C or at the end of the feed.
 async fn next(watch: &mut Watch) -> Result<Option<Vec<WatchEvent>>, CliError> {
     tokio::select! {
         events = watch.next() => Ok(events.transpose()?),
@@ -60,7 +63,7 @@ fn is_kept(event: &WatchEvent) -> bool {
     matches!(event.kind, WatchKind::Revoked { .. } | WatchKind::Expired { .. } | WatchKind::Missed { .. })
 }
 
-/// The files of an archive, of which the last one is written.
+/// Appends lines to an archive's numbered files, and starts a new file when the current one is full.
 struct Files {
     dir: PathBuf,
     bytes_max: u64,
@@ -70,7 +73,8 @@ struct Files {
 }
 
 impl Files {
-    /// Goes on with the last file, whose last line may be torn: then it is ended.
+    /// Opens the archive's last file for appending. If a crash left the last line incomplete, terminates that
+    /// line first.
     fn open(dir: &Path, bytes_max: u64) -> Result<Self, CliError> {
         let failed = |error| CliError::file("cannot open the archive in", dir, error);
         let number = last_number(dir).map_err(failed)?.max(1);
@@ -90,7 +94,9 @@ impl Files {
     fn write(&mut self, line: &str) -> Result<(), CliError> {
         let bytes = line.len() as u64 + 1;
         let written = (|| {
+            // An empty file accepts a line of any length, so an oversized line gets a file to itself.
             if self.bytes > 0 && self.bytes + bytes > self.bytes_max {
+                // `sync` covers only the current file, so sync this one before switching to the next.
                 self.file.sync_data()?;
                 self.number += 1;
                 (self.file, self.bytes) = append(&self.dir, self.number)?;
@@ -114,6 +120,7 @@ fn path(dir: &Path, number: u32) -> PathBuf {
     dir.join(format!("ended-{number:06}.jsonl"))
 }
 
+/// Opens or creates an archive file, and returns it with its current size in bytes.
 fn append(dir: &Path, number: u32) -> io::Result<(File, u64)> {
     let file = OpenOptions::new().create(true).append(true).open(path(dir, number))?;
     let bytes = file.metadata()?.len();

@@ -1,4 +1,4 @@
-//! `sojourn audit`.
+//! The `sojourn audit` command, which checks an audit log for tampering.
 
 use serde_json::json;
 use sojourn_node::audit::verify;
@@ -8,7 +8,7 @@ use sojourn_toolkit::output::Output;
 
 use crate::args::AuditCommand;
 
-/// Verifies a log.
+/// Verifies an audit log with the cluster key, and prints the range of verified lines.
 pub(crate) fn run(command: AuditCommand, output: &Output) -> Result<(), CliError> {
     let AuditCommand::Verify { file, cluster_key_file } = command;
     let key = ClusterKey::read(&cluster_key_file).map_err(|error| CliError::Failed(error.to_string()))?;

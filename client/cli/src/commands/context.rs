@@ -1,4 +1,4 @@
-//! `sojourn context`.
+//! The `sojourn context` command, which manages saved cluster connections.
 
 use serde_json::json;
 use sojourn_toolkit::args::access::{AccessArgs, ContextCommand};
@@ -6,7 +6,7 @@ use sojourn_toolkit::cluster::{Access, Contexts, LOCAL};
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::{Output, Table};
 
-/// Names clusters, and says which one commands are about.
+/// Adds, selects or removes a context if requested, and then lists all contexts.
 pub(crate) fn run(access: &AccessArgs, command: ContextCommand, output: &Output) -> Result<(), CliError> {
     let mut contexts = Contexts::read()?;
     match command {

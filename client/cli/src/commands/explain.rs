@@ -1,4 +1,4 @@
-//! `sojourn explain`.
+//! The `sojourn explain` command, which shows a session's write history.
 
 use serde_json::{Value as Json, json};
 use sojourn_client::feed_types::{
@@ -12,7 +12,7 @@ use super::{feed, session};
 use crate::args::ExplainArgs;
 use crate::times::{moment, utc};
 
-/// Shows how a session came to be as it is.
+/// Prints a session's writes, the outcome of each write, and the state of each replica.
 pub(crate) async fn run(place: &Place, args: ExplainArgs, output: &Output) -> Result<(), CliError> {
     let (namespace, id) = args.session().map_err(CliError::Usage)?;
     let id = session::session_id_of(id)?;

@@ -1,4 +1,5 @@
-//! What `watch` and `archive` share: a client, a kept cursor, events as text and JSON.
+//! Change feed helpers for `watch` and `archive`: connecting, saving the cursor, and formatting events as
+//! text or JSON.
 
 use std::path::Path;
 
@@ -13,13 +14,13 @@ use super::session_view;
 use crate::args::FeedTeller;
 use crate::times::utc;
 
-/// A client where the feed is to come from.
+/// Connects to the cluster, preferring the region that was selected as the source of the change feed.
 pub(super) async fn connect(place: &Place, teller: &FeedTeller) -> Result<Client, CliError> {
     let state = place.state().await?;
     client(&state, teller.region.as_deref(), teller.timeout).await
 }
 
-/// The cursor in a file; none if there is no such file yet.
+/// Reads a saved cursor. Returns `None` if the file does not exist.
 pub(super) fn read_cursor(file: &Path) -> Result<Option<WatchCursor>, CliError> {
     match std::fs::read(file) {
         Ok(bytes) => {
@@ -31,7 +32,7 @@ pub(super) fn read_cursor(file: &Path) -> Result<Option<WatchCursor>, CliError> 
     }
 }
 
-/// Replaces the cursor in a file, whole or not at all.
+/// Saves the cursor atomically, by writing a temporary file and renaming it.
 pub(super) fn write_cursor(file: &Path, cursor: &WatchCursor) -> Result<(), CliError> {
     let mut name = file.as_os_str().to_owned();
     name.push(".new");
@@ -45,12 +46,12 @@ pub(super) fn write_cursor(file: &Path, cursor: &WatchCursor) -> Result<(), CliE
         .map_err(|error| CliError::file("cannot write", file, error))
 }
 
-/// A key as it is shown.
+/// Formats bytes as lowercase hexadecimal.
 pub(super) fn hex(key: &[u8]) -> String {
     key.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// One line for people.
+/// Formats an event as one human-readable line.
 pub(super) fn line(event: &WatchEvent) -> String {
     let time = event.at_ms.map_or_else(|| format!("{:24}", "-"), utc);
     if let WatchKind::Missed { changes, expiries } = event.kind {
@@ -119,7 +120,7 @@ fn parts(changed: &Changed) -> String {
     parts.join(", ")
 }
 
-/// For programs.
+/// Converts an event to the JSON object that `watch` and `archive` emit.
 pub(super) fn to_json(event: &WatchEvent) -> Json {
     let mut json = json!({
         "event": word(&event.kind), "partition": event.partition, "namespace": event.namespace,

@@ -1,4 +1,4 @@
-//! `sojourn import redis`.
+//! The `sojourn import redis` command, which copies sessions from a Redis server to Sojourn.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -17,30 +17,32 @@ use tokio::time::Instant;
 
 use crate::args::ImportRedisArgs;
 
-/// Keys that are asked for at once.
+/// The number of keys to request per `SCAN`, and to delete per `DEL`.
 const PAGE_ITEMS: usize = 500;
 
-/// Times differ by as much for the time that it takes to ask.
+/// Expiry times that differ by at most this much count as equal, because request latency makes each
+/// measurement imprecise.
 const SLACK: Duration = Duration::from_secs(5);
 
-/// What a key holds.
+/// The value of a Redis key, in one of the types that can be imported.
 #[derive(Clone, Debug, PartialEq)]
 enum Content {
     String(Vec<u8>),
     Hash(Vec<(Vec<u8>, Vec<u8>)>),
 }
 
-/// How a pass went.
+/// Key counts for one pass over the source.
 #[derive(Clone, Copy, Debug, Default)]
 struct Tally {
     copied: u64,
     unchanged: u64,
     ended: u64,
-    /// Keys that hold a list, a set or something else that no session library keeps a session in.
+    /// The number of keys of unsupported types, such as lists and sets, in which session libraries do not
+    /// store sessions.
     skipped: u64,
 }
 
-/// Copies once, or until Ctrl-C.
+/// Copies the keys once or, with `--every`, repeatedly until Ctrl-C.
 pub(crate) async fn run(args: ImportRedisArgs, output: &Output) -> Result<(), CliError> {
     let (is_over, progress) = (Arc::new(AtomicBool::new(false)), Progress::new(output));
     let mut copy = Copy::connect(&args)?;
@@ -48,10 +50,10 @@ pub(crate) async fn run(args: ImportRedisArgs, output: &Output) -> Result<(), Cl
         let (over, prefix) = (is_over.clone(), args.prefix.clone());
         progress.step("scanning keys");
         let (report, mut reports) = tokio::sync::watch::channel(Tally::default());
-        // The client waits for its answers, which no task may do.
+        // The Redis client blocks while it waits for replies, so it must not run in an async task.
         let pass = tokio::task::spawn_blocking(move || {
             let tally = copy.pass(&prefix, &over, |tally| {
-                // Nobody reads it once the command ends.
+                // Sending fails only if the command is already exiting.
                 let _ = report.send(tally);
             });
             (copy, tally)
@@ -93,23 +95,24 @@ fn failed(error: redis::RedisError) -> CliError {
     }
 }
 
-/// Both ends, and what was copied.
+/// Copies keys from a Redis server to Sojourn, and remembers them so that later passes send only changes.
 struct Copy {
     from: Connection,
     to: Connection,
+    /// The keys that the last complete pass saw at the source.
     known: HashMap<Vec<u8>, Known>,
 }
 
-/// A key as it was read last.
+/// The value hash and expiry of a source key when it was last read.
 #[derive(Clone, Copy)]
 struct Known {
     hash: blake3::Hash,
-    /// When it ends if it is not used again; none: never.
+    /// When the key expires unless its TTL is extended, or `None` if it has no TTL.
     ends: Option<Instant>,
 }
 
 impl Known {
-    /// Whether the other end has been told of so late an end.
+    /// Returns whether this snapshot expires no earlier than `other`, within `EXPIRY_TOLERANCE`.
     fn ends_as_late_as(&self, other: &Self) -> bool {
         match (self.ends, other.ends) {
             (Some(own), Some(other)) => own + SLACK >= other,
@@ -125,7 +128,8 @@ impl Copy {
         Ok(Self { from, to, known: HashMap::new() })
     }
 
-    /// Copies every key once, and ends those that were copied before and are gone.
+    /// Copies all new and changed keys that start with `prefix`. Then deletes from the target the keys that
+    /// were deleted at the source since the previous pass.
     fn pass(&mut self, prefix: &str, is_over: &AtomicBool, report: impl Fn(Tally)) -> RedisResult<Tally> {
         let (mut tally, mut cursor, mut seen) = (Tally::default(), 0_u64, HashMap::new());
         loop {
@@ -135,6 +139,8 @@ impl Copy {
             self.copy(&keys, &mut seen, &mut tally)?;
             report(tally);
             cursor = next;
+            // Skip the deletions after an incomplete scan, because the keys that were not scanned would look
+            // deleted.
             if is_over.load(Ordering::Relaxed) {
                 return Ok(tally);
             }
@@ -142,7 +148,8 @@ impl Copy {
                 break;
             }
         }
-        // What has ended by its time does so at the other end, too, unless it is used there by now.
+        // Do not delete keys that merely expired at the source. They expire at the target too, unless they
+        // are already in use there.
         let (now, known) = (host::now(), self.known.iter());
         let gone =
             known.filter(|(key, known)| !seen.contains_key(*key) && known.ends.is_none_or(|ends| ends > now));
@@ -165,7 +172,7 @@ impl Copy {
             keys.iter().zip(&types).filter(|(_, it)| *it == kind).map(|(key, _)| key.clone()).collect()
         };
         let (strings, hashes) = (of("string"), of("hash"));
-        // A key that has just expired has no type, and is no other one's.
+        // A key that has just expired has the type "none", and does not count as skipped.
         let others = types.iter().filter(|kind| !["string", "hash", "none"].contains(&kind.as_str()));
         tally.skipped += others.count() as u64;
         let values: Vec<Option<Vec<u8>>> = ask(&mut self.from, "GET", &strings)?;
@@ -178,7 +185,8 @@ impl Copy {
         let left_ms: Vec<i64> = ask(&mut self.from, "PTTL", &names)?;
         let (now, mut writes) = (host::now(), redis::pipe());
         for ((key, content), left_ms) in found.into_iter().zip(left_ms) {
-            // It has expired meanwhile.
+            // The key has expired since it was read. `PTTL` returns -2 for a missing key, and -1 for a key
+            // without a TTL.
             if left_ms == -2 || left_ms == 0 {
                 continue;
             }
@@ -187,7 +195,8 @@ impl Copy {
             match self.known.get(&key).filter(|known| known.hash == found.hash) {
                 Some(known) => {
                     tally.unchanged += 1;
-                    // Never sooner: it may be in use at the other end by now.
+                    // Update the TTL only if the source has extended it, because the key may already be in
+                    // use at the target.
                     if !known.ends_as_late_as(&found) && left_ms > 0 {
                         writes.cmd("PEXPIRE").arg(&key).arg(left_ms).ignore();
                     }
@@ -228,12 +237,13 @@ fn write(writes: &mut Pipeline, key: &[u8], content: &Content, left_ms: i64) {
 fn hash(content: &Content) -> blake3::Hash {
     let mut hasher = blake3::Hasher::new();
     let mut put = |bytes: &[u8]| {
+        // The length prefix keeps different splits of the same bytes from hashing alike.
         hasher.update(&(bytes.len() as u64).to_be_bytes()).update(bytes);
     };
     match content {
         Content::String(value) => put(value),
         Content::Hash(fields) => {
-            // Redis tells them in any order.
+            // Redis returns the fields in no particular order.
             let mut fields: Vec<_> = fields.iter().collect();
             fields.sort();
             for (name, value) in fields {
@@ -245,7 +255,7 @@ fn hash(content: &Content) -> blake3::Hash {
     hasher.finalize()
 }
 
-/// The same question about each key, in one round trip.
+/// Runs `command` for each key in one pipelined round trip, and returns the replies in order.
 fn ask<T: redis::FromRedisValue>(
     connection: &mut Connection,
     command: &str,
@@ -261,7 +271,8 @@ fn ask<T: redis::FromRedisValue>(
     questions.query(connection)
 }
 
-/// All keys that begin with a text, whatever characters it has.
+/// Returns the `SCAN` pattern that matches all keys starting with `prefix`. Escapes any glob characters in
+/// the prefix.
 fn pattern(prefix: &str) -> String {
     let mut pattern = String::new();
     for character in prefix.chars() {

@@ -1,4 +1,4 @@
-//! `sojourn keys`.
+//! The `sojourn keys` command, which shows the keys that each node uses.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ use super::members::TIMEOUT;
 use crate::args::KeysCommand;
 use crate::times::moment;
 
-/// Tells which keys the nodes have.
+/// Prints each node's keys and certificate expiry, and warns about unfinished key rotations.
 pub(crate) async fn run(place: &Place, command: KeysCommand, output: &Output) -> Result<(), CliError> {
     let KeysCommand::Status = command;
     let views = views_of(place, TIMEOUT, false).await?;
@@ -43,8 +43,10 @@ fn disk_key_of(view: &NodeView) -> Option<DiskKey> {
     view.status.as_ref().ok().map(GetStatusResponse::disk_key)
 }
 
-/// Keys of new sessions that some nodes do not know: there these sessions would not be found.
+/// Returns a warning for each ID key that is used for new sessions but is missing on some nodes. Those nodes
+/// would not find the new sessions.
 fn unknown_id_keys(told: &[(&str, &GetStatusResponse)]) -> Vec<String> {
+    // A node lists the key that it uses for new sessions first.
     let current = told.iter().filter_map(|(_, status)| status.id_key_fingerprints.first());
     let current: BTreeSet<&String> = current.collect();
     let lines = current.into_iter().filter_map(|key| {
@@ -71,7 +73,7 @@ fn cells(status: &GetStatusResponse) -> [String; 4] {
     [status.key_fingerprint.clone(), name(status.disk_key()).to_owned(), id_keys, good_until]
 }
 
-/// Which key seals a disk, in a word.
+/// Returns a short label for the kind of key that encrypts a node's disk.
 fn name(key: DiskKey) -> &'static str {
     match key {
         DiskKey::Unspecified => "unknown",

@@ -1,4 +1,4 @@
-//! `sojourn layout`.
+//! The `sojourn layout` command, which shows how partitions are assigned to nodes.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,8 @@ use sojourn_toolkit::output::{Output, Table};
 use super::members::connect;
 use crate::args::NodeName;
 
-/// Shows how many partitions each node serves, and who must sync before that
-/// changes; in JSON also which partitions.
+/// Prints how many partitions each node serves, and which nodes must sync before the next layout becomes
+/// active. The JSON output also lists each partition's replicas.
 pub(crate) async fn run(place: &Place, args: &NodeName, output: &Output) -> Result<(), CliError> {
     let layout = connect(place, args).await?.layout().await?;
     let mut held: BTreeMap<u32, usize> = BTreeMap::new();

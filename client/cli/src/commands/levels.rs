@@ -1,9 +1,10 @@
-//! Levels of calls, from the arguments to the client library.
+//! Converts consistency and durability arguments to the client library's types.
 
 use sojourn_client::{Consistency, Durability};
 use sojourn_toolkit::args::levels::{DurabilityLevel, Level, ReadLevel};
 
-/// A write at the levels that were asked for; where none was, it names none.
+/// Applies the `--consistency` and `--durability` arguments to a write request. A level that was not given
+/// stays unset.
 macro_rules! with_write_levels {
     ($call:expr, $write:expr) => {{
         let (mut call, write): (_, sojourn_toolkit::args::levels::WriteArgs) = ($call, $write);
@@ -19,7 +20,7 @@ macro_rules! with_write_levels {
 
 pub(super) use with_write_levels;
 
-/// How many replicas a read asks.
+/// Converts the consistency level argument of a read to the client library's type.
 pub(super) fn read_level(level: ReadLevel) -> Consistency {
     match level {
         ReadLevel::LocalOne => Consistency::LocalOne,
@@ -28,7 +29,7 @@ pub(super) fn read_level(level: ReadLevel) -> Consistency {
     }
 }
 
-/// When a write is on disk.
+/// Converts the durability argument to the client library's type.
 pub(super) fn durability(level: DurabilityLevel) -> Durability {
     match level {
         DurabilityLevel::Buffered => Durability::Buffered,
@@ -36,7 +37,7 @@ pub(super) fn durability(level: DurabilityLevel) -> Durability {
     }
 }
 
-/// How many replicas must have a write.
+/// Converts the consistency level argument of a write to the client library's type.
 pub(super) fn write_level(level: Level) -> Consistency {
     match level {
         Level::LocalOne => Consistency::LocalOne,

@@ -1,4 +1,4 @@
-//! `sojourn link`.
+//! The `sojourn link` command, which controls the emulated network between the regions of a local cluster.
 
 use sojourn_toolkit::cluster::control::{Answer, Request, send};
 use sojourn_toolkit::cluster::{ClusterState, LinkReport, Place};
@@ -8,7 +8,7 @@ use sojourn_toolkit::wan::LinkMode;
 
 use crate::args::LinkCommand;
 
-/// Cuts, heals or lists links.
+/// Cuts or heals links if requested, and then prints the state of all links.
 pub(crate) async fn run(place: &Place, command: LinkCommand, output: &Output) -> Result<(), CliError> {
     let dir = place.dir()?;
     for request in requests(&ClusterState::read(dir)?, command)? {

@@ -1,10 +1,10 @@
-//! `sojourn manual`.
+//! The `sojourn manual` command, which generates man pages.
 
 use sojourn_toolkit::error::CliError;
 
 use crate::args::{self, ManualArgs};
 
-/// Writes the manual pages of the command line and of the node.
+/// Writes the man pages for `sojourn` and `sojournd` to a directory.
 pub(crate) fn run(args: &ManualArgs) -> Result<(), CliError> {
     for command in [args::command(), sojourn_node::daemon::command()] {
         clap_mangen::generate_to(command, &args.dir)

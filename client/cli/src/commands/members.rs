@@ -1,4 +1,4 @@
-//! `sojourn members`.
+//! The `sojourn members` command, which lists the cluster's nodes.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use sojourn_toolkit::output::{Output, Table};
 
 use crate::args::NodeName;
 
-/// How long to wait for an answer.
+/// How long to wait for a node's response.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A client that asks the node named, or the first that answers.
+/// Connects to the named node or, if no node is named, to the first node that responds.
 pub(super) async fn connect(place: &Place, name: &NodeName) -> Result<sojourn_client::Client, CliError> {
     let state = place.state().await?;
     match &name.node {
@@ -22,7 +22,7 @@ pub(super) async fn connect(place: &Place, name: &NodeName) -> Result<sojourn_cl
     }
 }
 
-/// The state of a member in one word.
+/// Returns the lowercase name of a protobuf `NodeState` value, such as "active".
 pub(crate) fn state_name(state: i32) -> &'static str {
     match NodeState::try_from(state) {
         Ok(NodeState::Joining) => "joining",
@@ -33,7 +33,7 @@ pub(crate) fn state_name(state: i32) -> &'static str {
     }
 }
 
-/// Lists the members.
+/// Prints the cluster's members and the membership epoch.
 pub(crate) async fn run(place: &Place, args: &NodeName, output: &Output) -> Result<(), CliError> {
     let answer = connect(place, args).await?.members().await?;
     let mut table = Table::new(["ID", "NODE", "REGION", "ADDRESS", "WEIGHT", "STATE", "VOTER"]);

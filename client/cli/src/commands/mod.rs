@@ -1,4 +1,4 @@
-//! One file a command.
+//! The CLI's commands, one per module, and the helpers that they share.
 
 pub(crate) mod access;
 pub(crate) mod archive;

@@ -1,4 +1,4 @@
-//! `sojourn namespace`.
+//! The `sojourn namespace` command, which operates on whole namespaces.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ use crate::export::{
 };
 use crate::times::{from_now, moment, stamp};
 
-/// Lists namespaces, makes a key, exports or imports.
+/// Lists, exports, imports or logs out namespaces, or generates a backup key.
 pub(crate) async fn run(place: &Place, command: NamespaceCommand, output: &Output) -> Result<(), CliError> {
     match command {
         NamespaceCommand::List(asked) => list(place, asked, output).await,
@@ -67,7 +67,7 @@ async fn export(place: &Place, args: ExportArgs, output: &Output) -> Result<(), 
     }
     let mut files = Vec::new();
     for namespace in client.namespaces_with_tombstones().await?.into_keys() {
-        // One that has run out since it was listed has no file.
+        // A namespace that has become empty since it was listed produces no file.
         files.extend(export_one(&client, &namespace, &file(&namespace), &key, output).await?);
     }
     files.iter().for_each(|exported| report(exported, output));
@@ -84,7 +84,8 @@ fn report(Exported { namespace, file, counts }: &Exported, output: &Output) {
     ));
 }
 
-/// With the names of those that are there, if the nodes tell them.
+/// Builds the error for exporting an empty namespace. The message lists the existing namespaces if they can
+/// be fetched.
 async fn nothing_of(namespace: &str, client: &Client) -> CliError {
     let there: Vec<String> = client.namespaces().await.unwrap_or_default().into_keys().collect();
     let there = if there.is_empty() { "none".to_owned() } else { there.join(", ") };

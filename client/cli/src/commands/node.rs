@@ -1,4 +1,4 @@
-//! `sojourn node`.
+//! The `sojourn node` command, which changes the membership and controls the processes of a local cluster.
 
 use serde_json::json;
 use sojourn_toolkit::cluster::control::{Answer, Request, send};
@@ -10,8 +10,9 @@ use super::members::connect;
 use crate::args::{NodeCommand, NodeName};
 use crate::nodes;
 
-/// Drains, removes, replaces, reweights, kills, stops, restarts or lists nodes.
+/// Runs a `sojourn node` subcommand. `kill`, `stop`, `restart` and `list` work only on a local cluster.
 pub(crate) async fn run(place: &Place, command: NodeCommand, output: &Output) -> Result<(), CliError> {
+    // Validate the name first, so that a typo is reported as a usage error.
     if let NodeCommand::Kill { name } | NodeCommand::Stop { name } | NodeCommand::Restart { name } = &command
     {
         ClusterState::read(place.dir()?)?.node(name)?;

@@ -1,4 +1,4 @@
-//! `sojourn policy`.
+//! The `sojourn policy` command, which manages namespace policies.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use super::levels::{durability, read_level, with_write_levels, write_level};
 use crate::args::{PolicyArgs, PolicyCommand, PolicySetArgs};
 use crate::times::duration;
 
-/// Shows or replaces the policy of a namespace.
+/// Lists all policies, or shows or replaces the policy of one namespace.
 pub(crate) async fn run(place: &Place, args: PolicyArgs, output: &Output) -> Result<(), CliError> {
     let client = reach(&place.state().await?, &args.reach).await?;
     let named = args.reach.namespace;
@@ -38,7 +38,8 @@ pub(crate) async fn run(place: &Place, args: PolicyArgs, output: &Output) -> Res
     Ok(())
 }
 
-/// Names are of one cluster's namespaces: few enough to be held and sorted.
+/// Prints the policies of all namespaces, sorted by name. A cluster has few enough namespaces to collect all
+/// pages in memory.
 async fn list(client: &Client, output: &Output) -> Result<(), CliError> {
     let mut policies: BTreeMap<String, Policy> = BTreeMap::new();
     let mut page_token = Vec::new();
@@ -84,7 +85,7 @@ fn policy(args: &PolicySetArgs) -> Policy {
     }
 }
 
-/// The settings by name, those that follow the node's configuration without a value.
+/// Returns the name and value of each policy setting. The value is `None` if the node's default applies.
 fn settings(policy: &Policy) -> [(&'static str, Option<String>); 12] {
     let number = |value: Option<u64>| value.map(|value| value.to_string());
     let flag = |value: Option<bool>| value.map(|value| value.to_string());
@@ -107,7 +108,8 @@ fn settings(policy: &Policy) -> [(&'static str, Option<String>); 12] {
     ]
 }
 
-/// A setting as people read it: a time-out as a duration, without the unit in its name.
+/// Formats a setting for display. A timeout loses the `_ms` suffix of its name, and its value is shown as a
+/// duration.
 fn people(name: &str, value: &str) -> (String, String) {
     let Some(short) = name.strip_suffix("_ms") else { return (name.to_owned(), value.to_owned()) };
     (short.to_owned(), value.parse().map_or_else(|_| value.to_owned(), duration))

@@ -1,4 +1,4 @@
-//! `sojourn principal`.
+//! The `sojourn principal` command, which manages the sessions of one principal.
 
 use serde_json::json;
 use sojourn_client::directory_types::SessionSummary;
@@ -14,7 +14,7 @@ use super::session::{parse_token, session_id_of};
 use crate::args::{PrincipalArgs, PrincipalCommand};
 use crate::times::from_now;
 
-/// Lists or ends a principal's sessions.
+/// Lists or revokes a principal's sessions, or checks the receipt of a revocation.
 pub(crate) async fn run(place: &Place, args: PrincipalArgs, output: &Output) -> Result<(), CliError> {
     let client = reach(&place.state().await?, &args.reach).await?;
     let namespace = &args.reach.namespace;
@@ -64,7 +64,7 @@ fn show(sessions: &[SessionSummary], output: &Output) {
     let now_ms = host::unix_ms();
     let ago = |at_ms: u64| match at_ms {
         0 => "unknown".to_owned(),
-        // A node's clock may be a little ahead of this one.
+        // Clamp to now, because the node's clock may be slightly ahead of this machine's.
         at_ms => from_now(at_ms.min(now_ms), now_ms),
     };
     let mut table = Table::new(["REFERENCE", "LOGIN", "LAST SEEN", "REGION", "LEVEL", "DEVICE"]);

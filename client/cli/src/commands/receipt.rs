@@ -1,4 +1,4 @@
-//! Receipts as they are printed, and what to wait for.
+//! Prints revocation receipts, and implements the `--wait` option.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -7,10 +7,10 @@ use sojourn_client::Receipt;
 use sojourn_toolkit::error::CliError;
 use sojourn_toolkit::output::Output;
 
-/// The word for every region.
+/// The `--wait` value that selects every region.
 const ALL: &str = "all";
 
-/// What a revocation waits for.
+/// The regions that must apply a revocation before the command returns.
 pub(super) enum Wait {
     Nothing,
     All,
@@ -27,7 +27,7 @@ impl Wait {
     }
 }
 
-/// Adds what is waited for to a call.
+/// Makes a request wait for the regions that a `RegionWait` selects.
 macro_rules! with_region_wait {
     ($call:expr, $wait:expr) => {
         match $wait {
@@ -40,7 +40,7 @@ macro_rules! with_region_wait {
 
 pub(super) use with_region_wait;
 
-/// Fails if a region that was waited for has not applied it.
+/// Returns an error if any of the awaited regions has not yet applied the revocation.
 pub(super) fn check(receipt: &Receipt, waited: &[String]) -> Result<(), CliError> {
     let is_waited = |region: &&str| waited.iter().any(|it| it == ALL || it == region);
     let pending: Vec<&str> = receipt.pending().filter(is_waited).collect();
@@ -53,8 +53,8 @@ pub(super) fn check(receipt: &Receipt, waited: &[String]) -> Result<(), CliError
     )))
 }
 
-/// Where it is applied, for people. Right after a write often no region has confirmed it: then it
-/// is on its way, and nothing is wrong.
+/// Prints which regions have applied a revocation. Right after the write, it is normal that no region has
+/// confirmed it, so that case is shown as "replicating".
 pub(super) fn print(receipt: &Receipt, output: &Output) {
     let pending: Vec<&str> = receipt.pending().collect();
     output.line(match receipt.applied().next() {
@@ -64,7 +64,7 @@ pub(super) fn print(receipt: &Receipt, output: &Output) {
     output.note(format!("receipt token: {}", STANDARD.encode(receipt.token.as_bytes())));
 }
 
-/// For programs.
+/// Converts a receipt to the JSON object that the CLI prints.
 pub(super) fn to_json(receipt: &Receipt) -> Json {
     let region = |(name, region): (&String, &sojourn_client::RegionReceipt)| {
         json!({

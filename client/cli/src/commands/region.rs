@@ -1,4 +1,4 @@
-//! `sojourn region`.
+//! The `sojourn region` command, which removes a whole region from the cluster.
 
 use sojourn_toolkit::cluster::Place;
 use sojourn_toolkit::error::CliError;
@@ -8,7 +8,7 @@ use super::members::connect;
 use crate::args::{NodeName, RegionCommand};
 use crate::nodes;
 
-/// Removes a region.
+/// Permanently removes all nodes of a region.
 pub(crate) async fn run(place: &Place, command: RegionCommand, output: &Output) -> Result<(), CliError> {
     let client = connect(place, &NodeName { node: None }).await?;
     let RegionCommand::Remove(args) = command;

@@ -1,4 +1,4 @@
-//! `sojourn session`.
+//! The `sojourn session` command, which reads and writes a single session.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -20,7 +20,7 @@ use crate::args::{
 };
 use crate::times::{duration, from_now};
 
-/// Where the calls go and what they carry.
+/// Runs `sojourn session` subcommands with a shared client, namespace and causal token.
 struct Context<'a> {
     client: Client,
     namespace: String,
@@ -28,7 +28,7 @@ struct Context<'a> {
     output: &'a Output,
 }
 
-/// Creates, reads, changes or ends a session.
+/// Creates, reads, changes or revokes a session.
 pub(crate) async fn run(place: &Place, args: SessionArgs, output: &Output) -> Result<(), CliError> {
     let state = place.state().await?;
     let token = args.causal_token.as_deref().map(|text| parse_token("--causal-token", text)).transpose()?;
@@ -273,7 +273,7 @@ fn session_id(target: &Target) -> Result<SessionId, CliError> {
     session_id_of(&target.id)
 }
 
-/// A session's id, read from standard input if it is `-`.
+/// Converts an argument to a session ID. If the argument is `-`, reads the ID from standard input.
 pub(super) fn session_id_of(id: &str) -> Result<SessionId, CliError> {
     if id != "-" {
         return Ok(SessionId::new(id));
@@ -288,7 +288,7 @@ pub(super) fn session_id_of(id: &str) -> Result<SessionId, CliError> {
 
 fn split(pair: &str) -> Result<(&str, &str), CliError> {
     pair.split_once('=').filter(|(name, _)| !name.is_empty()).ok_or_else(|| {
-        // The text may be a value that nobody else should see, so it is not repeated.
+        // The argument may contain a secret, so the error does not quote it.
         CliError::Usage("expected an argument in the form NAME=VALUE".into())
     })
 }
@@ -297,7 +297,7 @@ fn decode_base64(text: &str) -> Result<Vec<u8>, CliError> {
     STANDARD.decode(text).map_err(|_| CliError::Usage("a value is not valid base64".into()))
 }
 
-/// A token as it was printed, given as `argument`.
+/// Decodes a base64 causal token. `argument` is the name of the flag, for the error message.
 pub(super) fn parse_token(argument: &str, text: &str) -> Result<CausalToken, CliError> {
     let bytes = STANDARD.decode(text);
     bytes.map(CausalToken::from_bytes).map_err(|_| CliError::Usage(format!("{argument} is not valid base64")))

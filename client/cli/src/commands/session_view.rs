@@ -1,5 +1,5 @@
-//! A session as it is printed. What applications put into it is shown, because
-//! that is what was asked for; the id and the CSRF secret are not.
+//! Formats a session as a table or as JSON. The output includes the application's data, but never the session
+//! ID or the CSRF secret.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -10,7 +10,7 @@ use sojourn_toolkit::output::{Output, Table};
 
 use crate::times::{from_now, moment};
 
-/// For people.
+/// Prints a session's login, data and deadlines as a table.
 pub(super) fn print(session: &Session, output: &Output) {
     let mut table = Table::new(["TYPE", "NAME", "VALUE"]);
     if let Some(auth) = &session.auth {
@@ -41,7 +41,7 @@ pub(super) fn print(session: &Session, output: &Output) {
     output.table(&table);
 }
 
-/// For programs.
+/// Converts a session to the JSON object that the CLI prints.
 pub(super) fn to_json(session: &Session) -> Json {
     let attributes: Map<String, Json> =
         session.attributes.iter().map(|(name, value)| (name.clone(), value_json(value))).collect();
@@ -64,12 +64,12 @@ pub(super) fn to_json(session: &Session) -> Json {
     })
 }
 
-/// A value for people; raw bytes in base64.
+/// Formats an attribute value for display. Binary data is shown as base64.
 pub(super) fn text(value: &Value) -> String {
     value.as_str().map_or_else(|| STANDARD.encode(value.as_bytes()), str::to_owned)
 }
 
-/// A value for programs.
+/// Converts an attribute value to a JSON object whose key indicates the value's type.
 pub(super) fn value_json(value: &Value) -> Json {
     match value {
         Value::Text(text) => json!({ "text": text }),
@@ -78,12 +78,14 @@ pub(super) fn value_json(value: &Value) -> Json {
     }
 }
 
-/// Levels of a document that are printed as JSON: what is printed around it adds a few, and many
-/// readers end at 128.
+/// The maximum nesting depth of a value that is embedded in the JSON output. Many parsers stop at 128 levels,
+/// and the surrounding output adds a few.
 const LEVELS_MAX: usize = 100;
 
-/// `json` is the document as far as this program can tell it, else null. Where that is not the text
-/// which was written, `json_text` is.
+/// Converts a JSON attribute value to an object for the output.
+///
+/// The `json` field contains the parsed document, or null if the document is invalid or too deeply nested. If
+/// that field does not reproduce the original text exactly, `json_text` contains the original.
 fn document_json(document: &str) -> Json {
     let read = serde_json::from_str(document).ok().filter(|read| levels(read) <= LEVELS_MAX);
     let read: Json = read.unwrap_or_default();

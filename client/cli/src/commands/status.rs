@@ -1,4 +1,4 @@
-//! `sojourn status`.
+//! The `sojourn status` command, which summarizes the health of all nodes.
 
 use serde_json::json;
 use sojourn_client::cluster_types::GetStatusResponse;
@@ -13,7 +13,7 @@ use crate::args::StatusArgs;
 use crate::doctor::{Cause, Finding, examine};
 use crate::times::duration;
 
-/// Asks every node how it is doing.
+/// Prints the status of every node and any problems found. With `--digests`, also fails if replicas differ.
 pub(crate) async fn run(place: &Place, args: StatusArgs, output: &Output) -> Result<(), CliError> {
     let views = views_of(place, TIMEOUT, args.digests).await?;
     output.table(&table(&views));
@@ -35,7 +35,8 @@ pub(crate) async fn run(place: &Place, args: StatusArgs, output: &Output) -> Res
     comparison.map_or(Ok(()), |comparison| judge(&comparison, output))
 }
 
-/// The Raft leader. Without a majority, the one that nodes still name cannot commit anything.
+/// Returns the output line that names the Raft leader. Without a majority it says "none", because the leader
+/// that nodes still report cannot commit anything.
 fn leader(views: &[NodeView], findings: &[Finding]) -> String {
     let statuses = || views.iter().filter_map(|view| view.status.as_ref().ok());
     let name = |id: u32| {
@@ -55,7 +56,7 @@ fn leader(views: &[NodeView], findings: &[Finding]) -> String {
     format!("Raft leader: {}", leaders.join(" or "))
 }
 
-/// What the nodes say of a change of the layout that is under way.
+/// Returns a line for each distinct rebalancing state that the nodes report.
 fn changes(views: &[NodeView]) -> BTreeSet<String> {
     let statuses = views.iter().filter_map(|view| view.status.as_ref().ok());
     let changing = statuses.filter(|status| status.next_layout_version > 0);
@@ -67,6 +68,7 @@ fn changes(views: &[NodeView]) -> BTreeSet<String> {
     changing.map(line).collect()
 }
 
+/// Prints the result of the digest comparison. Fails if replicas differ or a node returned no digests.
 fn judge(comparison: &Comparison, output: &Output) -> Result<(), CliError> {
     if comparison.agrees() {
         let Comparison { compared, alone, .. } = comparison;

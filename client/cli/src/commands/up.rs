@@ -1,4 +1,4 @@
-//! `sojourn up`.
+//! The `sojourn up` command, which runs a local cluster in the foreground.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -15,12 +15,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use super::up_table::LiveTable;
 use crate::args::UpArgs;
 
-/// Time between two looks at the nodes.
+/// How often the node table is refreshed.
 const REFRESH: Duration = Duration::from_secs(1);
 
-/// The first node's console and metrics if the nodes have the usual ports.
+/// The first node's default operations port, which serves the console and metrics. It applies only if the
+/// nodes use the default base port.
 const OPERATIONS_PORT_DEFAULT: u16 = 7101;
-/// The same of Redis clients.
+/// The first node's default Redis port. It applies only if the nodes use the default base port.
 const REDIS_PORT_DEFAULT: u16 = 7201;
 
 /// Runs a local cluster until Ctrl-C or SIGTERM.
@@ -31,6 +32,8 @@ pub(crate) async fn run(data: &Path, args: UpArgs, output: &Output) -> Result<()
     let mut plan = Plan::new(data, &args.shape, args.base_port)?;
     plan.operations_port = args.operations_port.or_else(|| usual_ports(&plan, OPERATIONS_PORT_DEFAULT));
     plan.redis_port = args.redis_port.or_else(|| usual_ports(&plan, REDIS_PORT_DEFAULT));
+    // Install the signal handlers before starting any node, so that an early Ctrl-C still stops the nodes
+    // cleanly.
     let mut stop = Stop::new()?;
     output.note(format!("starting {} nodes in {}", plan.state.nodes.len(), plan.dir.display()));
     let cluster = Arc::new(LocalCluster::start(plan).await?);
@@ -40,12 +43,13 @@ pub(crate) async fn run(data: &Path, args: UpArgs, output: &Output) -> Result<()
     };
     output.note("stopping the cluster; its data is kept");
     cluster.stop().await?;
-    // A socket that is already gone needs no removal.
+    // Ignore the error: the socket may already be gone.
     let _ = std::fs::remove_file(&cluster.state().control_socket);
     outcome
 }
 
-/// The first of the usual ports, if the nodes have theirs and these are free.
+/// Returns `first` if the nodes use the default base port, and a range of one port per node is free starting
+/// at `first`.
 fn usual_ports(plan: &Plan, first: u16) -> Option<u16> {
     let nodes = &plan.state.nodes;
     let is_usual = nodes.first()?.address == format!("127.0.0.1:{BASE_PORT_DEFAULT}");
@@ -64,6 +68,8 @@ fn runs_already(data: &Path, nodes: &[NodeReport]) -> String {
     )
 }
 
+/// Serves the control socket, waits until all nodes are ready, and then keeps refreshing the node table.
+/// Returns only on an error.
 async fn watch(cluster: &Arc<LocalCluster>, output: &Output) -> Result<(), CliError> {
     control::serve(cluster.clone())?;
     let mut ready = 0;
@@ -125,7 +131,7 @@ fn announce(cluster: &LocalCluster, output: &Output) {
     output.json_line(&json!({ "event": "ready", "cluster": state }));
 }
 
-/// The signals that end the command.
+/// Listeners for SIGINT and SIGTERM, either of which stops the cluster.
 struct Stop {
     interrupt: tokio::signal::unix::Signal,
     terminate: tokio::signal::unix::Signal,

@@ -1,4 +1,5 @@
-//! The nodes as they are now: in place on a terminal, a line for each change elsewhere.
+//! The live node table of `sojourn up`. On a terminal it is redrawn in place; otherwise it is printed again
+//! on each change.
 
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 use serde_json::json;
@@ -6,21 +7,22 @@ use sojourn_toolkit::cluster::{LinkReport, NodeView};
 use sojourn_toolkit::output::{Output, Table, plain};
 use sojourn_toolkit::wan::LinkMode;
 
-/// Shows the nodes again and again.
+/// A continuously updated table of the local cluster's nodes.
 pub(super) struct LiveTable<'a> {
     output: &'a Output,
+    /// The terminal area and one bar per row, or `None` if the output is not interactive.
     screen: Option<(MultiProgress, Vec<ProgressBar>)>,
     last: Vec<String>,
 }
 
 impl<'a> LiveTable<'a> {
-    /// Nothing shown yet.
+    /// Creates the table. Nothing is drawn until the first update.
     pub(super) fn new(output: &'a Output) -> Self {
         let screen = output.is_interactive().then(|| (MultiProgress::new(), Vec::new()));
         Self { output, screen, last: Vec::new() }
     }
 
-    /// Shows the nodes as they are.
+    /// Redraws the table with the current state of the nodes and links.
     pub(super) fn show(&mut self, views: &[NodeView], links: &[LinkReport]) {
         match &mut self.screen {
             Some((screen, bars)) => repaint(screen, bars, &rows(views, links)),
@@ -28,12 +30,12 @@ impl<'a> LiveTable<'a> {
         }
     }
 
-    /// Something that must not be overlooked.
+    /// Prints a warning that stays visible when the table is redrawn.
     pub(super) fn warn(&self, text: &str) {
-        // The end of a node's log may follow.
+        // The text can span several lines, because it may include the tail of a node's log.
         for line in text.lines() {
             match &self.screen {
-                // A terminal that cannot be written to shows nothing anyway.
+                // Ignore write errors: there is no other place to show the warning.
                 Some((screen, _)) => drop(screen.println(plain(line))),
                 None => self.output.note(line),
             }

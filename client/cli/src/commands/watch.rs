@@ -1,4 +1,4 @@
-//! `sojourn watch`.
+//! The `sojourn watch` command, which prints a namespace's change feed.
 
 use sojourn_client::{Watch, WatchEvent};
 use sojourn_toolkit::cluster::Place;
@@ -8,7 +8,7 @@ use sojourn_toolkit::output::{Format, Output};
 use super::{feed, session};
 use crate::args::WatchArgs;
 
-/// Follows a namespace until Ctrl-C, or for a number of events.
+/// Prints change feed events until Ctrl-C, or until `--count` events have been printed.
 pub(crate) async fn run(place: &Place, args: WatchArgs, output: &Output) -> Result<(), CliError> {
     let output = if args.json { Output::new(Format::Json) } else { output.clone() };
     let mut watch = begin(place, &args).await?;
@@ -22,6 +22,7 @@ pub(crate) async fn run(place: &Place, args: WatchArgs, output: &Output) -> Resu
         let Some(events) = events.transpose()? else { break };
         events.iter().for_each(|event| print(event, &output));
         left = left.saturating_sub(events.len() as u64);
+        // Save the cursor after printing, so that an interruption repeats events instead of losing them.
         if let Some(file) = &args.cursor {
             feed::write_cursor(file, &watch.cursor())?;
         }
@@ -45,7 +46,7 @@ async fn begin(place: &Place, args: &WatchArgs) -> Result<Watch, CliError> {
         call = call.from_cursor(cursor);
     }
     let watch = call.await?;
-    // Kept from the beginning, so that nothing is passed over if this ends before an event.
+    // Save the starting position now, so that a restart before the first event does not skip anything.
     if let Some(file) = &args.cursor {
         feed::write_cursor(file, &watch.cursor())?;
     }

@@ -1,4 +1,4 @@
-//! Those who act: one application in each region.
+//! The demo's example applications, one in each region.
 
 use std::time::Duration;
 
@@ -9,23 +9,23 @@ use sojourn_toolkit::error::CliError;
 const NAMESPACE: &str = "shop";
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The application of one region.
+/// An example application that is connected to one region.
 pub(crate) struct App {
     client: Client,
 }
 
-/// All applications.
+/// The demo's three applications, by region.
 pub(crate) struct Cast {
-    /// In Europe.
+    /// The application in Europe.
     pub(crate) eu: App,
-    /// In America.
+    /// The application in the United States.
     pub(crate) us: App,
-    /// In Asia.
+    /// The application in Asia-Pacific.
     pub(crate) ap: App,
 }
 
 impl Cast {
-    /// Each application meets the nodes of its region.
+    /// Connects each application to the nodes of its region.
     pub(crate) async fn meet(cluster: &LocalCluster) -> Result<Self, CliError> {
         let app = async |region: &str| {
             Ok::<_, CliError>(App { client: client(cluster.state(), Some(region), TIMEOUT).await? })
@@ -35,45 +35,45 @@ impl Cast {
 }
 
 impl App {
-    /// Makes a session.
+    /// Creates a session, and returns its ID and causal token.
     pub(crate) async fn create(&self, changes: Changes) -> Result<(SessionId, CausalToken), Error> {
         let created = self.client.create(NAMESPACE).changes(changes).await?;
         Ok((created.id, created.token))
     }
 
-    /// Reads what is at least as new as the token.
+    /// Reads a session, waiting until it is at least as new as the causal token.
     pub(crate) async fn read_after(&self, id: &SessionId, token: &CausalToken) -> Result<Session, Error> {
         Ok(self.client.get(NAMESPACE, id).after(token).await?.session)
     }
 
-    /// Reads what the region has.
+    /// Reads a session as this region currently sees it.
     pub(crate) async fn read(&self, id: &SessionId) -> Result<Session, Error> {
         Ok(self.client.get(NAMESPACE, id).await?.session)
     }
 
-    /// Changes a session.
+    /// Applies `changes` to a session, and returns the write's causal token.
     pub(crate) async fn write(&self, id: &SessionId, changes: Changes) -> Result<CausalToken, Error> {
         Ok(self.client.update(NAMESPACE, id, changes).await?.token)
     }
 
-    /// Changes a session; the answer waits for the disk.
+    /// Applies `changes` to a session, and waits until the write is synced to disk.
     pub(crate) async fn write_synced(&self, id: &SessionId, changes: Changes) -> Result<CausalToken, Error> {
         let call = self.client.update(NAMESPACE, id, changes);
         Ok(call.durability(sojourn_client::Durability::Synced).await?.token)
     }
 
-    /// Keeps a session alive.
+    /// Touches a session, which extends its idle deadline.
     pub(crate) async fn touch(&self, id: &SessionId) -> Result<(), Error> {
         self.client.touch(NAMESPACE, id).await.map(|_| ())
     }
 
-    /// Ends a session.
+    /// Revokes a session with the reason "logout".
     pub(crate) async fn log_out(&self, id: &SessionId) -> Result<(), Error> {
         self.client.revoke(NAMESPACE, id, "logout").await.map(|_| ())
     }
 }
 
-/// The reason of an error, or "OK".
+/// Returns "OK" for a successful result, and otherwise the error's reason code.
 pub(crate) fn outcome<T>(result: &Result<T, Error>) -> String {
     result.as_ref().err().map_or_else(|| "OK".to_owned(), |error| error.reason().to_owned())
 }

@@ -1,4 +1,4 @@
-//! The transcript: scenes, and checks that can fail.
+//! Prints the demo's steps and records the results of its checks.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -7,24 +7,24 @@ use serde::Serialize;
 use sojourn_toolkit::output::Output;
 use tokio::time::Instant;
 
-/// One check and what came of it.
+/// The result of one check in the demo.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize)]
 pub(crate) struct Check {
-    /// The scene it belongs to.
+    /// The title of the demo step that ran the check.
     pub(crate) scene: String,
-    /// What should hold.
+    /// A description of the expected behavior.
     pub(crate) name: String,
-    /// Whether it does.
+    /// Whether the actual value equaled the expected value.
     pub(crate) passed: bool,
-    /// What was expected.
+    /// The expected value, as text.
     pub(crate) expected: String,
-    /// What was found.
+    /// The actual value, as text.
     pub(crate) got: String,
-    /// When, since the demo began, in milliseconds.
+    /// When the check ran, in milliseconds since the demo started.
     pub(crate) at_ms: u64,
 }
 
-/// Everything that happened, printed as it happens.
+/// Prints the demo's steps and checks as they run, and collects the check results.
 pub(crate) struct Transcript<'a> {
     output: &'a Output,
     started: Instant,
@@ -33,29 +33,29 @@ pub(crate) struct Transcript<'a> {
 }
 
 impl<'a> Transcript<'a> {
-    /// Nothing happened yet.
+    /// Creates an empty transcript for a demo that began at `started`.
     pub(crate) fn new(output: &'a Output, started: Instant) -> Self {
         Self { output, started, scene: String::new(), checks: Vec::new() }
     }
 
-    /// Time since the beginning.
+    /// Returns the time since the demo started.
     pub(crate) fn elapsed(&self) -> Duration {
         self.started.elapsed()
     }
 
-    /// Begins a scene.
+    /// Starts a new step of the demo, and prints its title.
     pub(crate) fn scene(&mut self, title: &str) {
         self.scene = title.to_owned();
         self.output.line("");
         self.output.line(format!("[{:5.1} s] {title}", self.elapsed().as_secs_f64()));
     }
 
-    /// Something that happens, without a check.
+    /// Prints an informational line that is not a check.
     pub(crate) fn note(&self, text: &str) {
         self.output.line(format!("          · {text}"));
     }
 
-    /// Compares what was found with what was expected.
+    /// Checks that `actual` equals `expected`, and prints and records the result.
     pub(crate) fn check<T: PartialEq + Display>(&mut self, name: &str, expected: T, got: T) {
         let check = Check {
             scene: self.scene.clone(),
@@ -69,12 +69,12 @@ impl<'a> Transcript<'a> {
         self.checks.push(check);
     }
 
-    /// All checks so far.
+    /// Returns the results of all checks so far.
     pub(crate) fn checks(&self) -> &[Check] {
         &self.checks
     }
 
-    /// How many of them failed.
+    /// Returns the number of checks that have failed.
     pub(crate) fn failed(&self) -> usize {
         self.checks.iter().filter(|check| !check.passed).count()
     }

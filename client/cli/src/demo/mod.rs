@@ -1,4 +1,5 @@
-//! `sojourn demo`: a login, a cut link, a logout and a heal, played for real.
+//! The `sojourn demo` command. It runs a real local cluster through a login, a network partition, a logout
+//! and recovery.
 
 mod cast;
 mod checks;
@@ -19,7 +20,7 @@ use crate::args::DemoArgs;
 
 const NODES_PER_REGION: u16 = 3;
 
-/// Plays the story and counts its checks.
+/// Runs the demo in a temporary directory, and fails if any of its checks fails.
 pub(crate) async fn run(args: DemoArgs, output: &Output) -> Result<(), CliError> {
     let folder = tempfile::Builder::new()
         .prefix("sojourn-demo-")

@@ -1,4 +1,4 @@
-//! The story, scene by scene.
+//! The steps of the demo scenario.
 
 use std::time::Duration;
 
@@ -10,20 +10,20 @@ use sojourn_toolkit::wan::LinkMode;
 use super::cast::{Cast, outcome};
 use super::checks::Transcript;
 
-/// How long the regions may take to agree after the heal.
+/// How long the regions may take to converge after the network partition heals.
 const AGREE_MAX: Duration = Duration::from_secs(20);
-/// The node that crashes.
+/// The name of the node that the demo kills and restarts.
 const VICTIM: &str = "us-2";
 
-/// The two sessions of the story.
+/// The IDs of the two sessions that the demo uses.
 struct Sessions {
-    /// Lives through the cut.
+    /// The session that stays valid throughout the network partition.
     kept: SessionId,
-    /// Ends during the cut.
+    /// The session that is revoked during the network partition.
     ended: SessionId,
 }
 
-/// Plays all scenes.
+/// Runs all steps of the demo in order.
 pub(crate) async fn tell(
     cluster: &LocalCluster,
     cast: &Cast,
@@ -153,8 +153,9 @@ async fn crash(
     cluster.kill(VICTIM).await?;
     let address = || Changes::new().set("address", "Main St 1");
     let mut while_down = cast.us.write(id, address()).await;
-    // A change that was on its way to the node when it died may have been made or not: the client library does not
-    // make it at another node, but the application may, since setting an attribute twice is the same as once.
+    // A write that was in flight when the node died may or may not have been applied, so the client library
+    // does not retry it at another node. The application can safely retry this one, because setting an
+    // attribute is idempotent.
     if while_down.as_ref().is_err_and(Error::is_retryable) {
         while_down = cast.us.write(id, address()).await;
     }
@@ -166,7 +167,7 @@ async fn crash(
     Ok(())
 }
 
-/// The incarnation of the node that is to crash; 0 if it does not answer.
+/// Returns the incarnation of `NODE_TO_KILL`, or 0 if that node does not respond.
 async fn incarnation(cluster: &LocalCluster) -> u32 {
     let views = cluster.views(false).await;
     let victim = views.iter().find(|view| view.node.name == VICTIM);

@@ -1,4 +1,5 @@
-//! Which nodes are running and which of them are connected, according to the nodes that respond. Pure.
+//! Determines which nodes are running and connected to each other, from the statuses of the nodes that
+//! respond. This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,13 +8,14 @@ use sojourn_toolkit::cluster::NodeView;
 /// The replication links that the responding nodes report.
 pub(super) struct Connectivity<'a> {
     pub(super) views: &'a [NodeView],
-    /// By the two node names in order. A link counts as down if either end says so.
+    /// Whether each link is up, keyed by the sorted pair of node names. A link counts as down if either end
+    /// reports it as down.
     links: BTreeMap<(&'a str, &'a str), bool>,
-    /// Nodes that respond, or that a responding node is connected to.
+    /// The names of the nodes that respond, or that a responding node is connected to.
     running: BTreeSet<&'a str>,
 }
 
-/// The known links between the running nodes of two regions, or within one.
+/// The known links between the running nodes of two regions, or within one region.
 #[derive(Default)]
 pub(super) struct RegionLinks<'a> {
     pub(super) up: usize,
@@ -41,7 +43,7 @@ impl<'a> Connectivity<'a> {
         self.running.contains(view.node.name.as_str())
     }
 
-    /// Whether two nodes are connected. `None` if neither of them responds.
+    /// Returns whether two nodes are connected, or `None` if neither reports on the link.
     pub(super) fn link(&self, one: &'a NodeView, other: &'a NodeView) -> Option<bool> {
         self.links.get(&ordered(&one.node.name, &other.node.name)).copied()
     }
@@ -54,7 +56,8 @@ impl<'a> Connectivity<'a> {
         regions
     }
 
-    /// By the two region names in order. Links to a node that is down are left out: that node is their cause.
+    /// Groups the links by sorted pair of region names. Omits links to nodes that are down, because the node
+    /// outage already explains them.
     pub(super) fn region_links(&self) -> BTreeMap<(&'a str, &'a str), RegionLinks<'a>> {
         let running: Vec<&NodeView> = self.views.iter().filter(|view| self.is_running(view)).collect();
         let mut by_regions: BTreeMap<_, RegionLinks<'_>> = BTreeMap::new();
@@ -72,11 +75,13 @@ impl<'a> Connectivity<'a> {
         by_regions
     }
 
-    /// The groups of running regions between which changes still flow, directly or through another region.
+    /// Splits the running regions into groups that can still replicate to each other, directly or through
+    /// another region. More than one group means a network partition.
     pub(super) fn sides(&self) -> Vec<BTreeSet<&'a str>> {
         let is_running = |nodes: &Vec<&NodeView>| nodes.iter().any(|view| self.is_running(view));
         let running = self.regions().into_iter().filter(|(_, nodes)| is_running(nodes));
         let mut sides: Vec<BTreeSet<&str>> = running.map(|(region, _)| BTreeSet::from([region])).collect();
+        // Start with one group per region, and merge two groups wherever a link between them is up.
         for ((one, other), _) in self.region_links().into_iter().filter(|(_, links)| links.up > 0) {
             let (joined, apart): (Vec<_>, Vec<_>) =
                 sides.into_iter().partition(|side| side.contains(one) || side.contains(other));

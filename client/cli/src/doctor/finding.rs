@@ -1,12 +1,12 @@
-//! One cause of trouble, with its effect and remedy.
+//! A problem that `sojourn doctor` found, with its effect and remedy.
 
 use serde::Serialize;
 use sojourn_toolkit::output::Output;
 
-/// A list names at most this many items, so that a finding stays short in a large cluster.
+/// The maximum number of items to name in a list, so that a finding stays short in a large cluster.
 const LISTED_MAX: usize = 8;
 
-/// The kind of a finding, for programs. The order is by urgency.
+/// The machine-readable category of a finding. The variants are ordered from most to least urgent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Cause {
@@ -27,16 +27,16 @@ pub(crate) enum Cause {
     MixedVersions,
 }
 
-/// Something that needs an operator's attention.
+/// A problem that needs an operator's attention.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub(crate) struct Finding {
     pub(crate) cause: Cause,
     /// The affected nodes or regions, or "the cluster".
     pub(crate) about: String,
     pub(crate) problem: String,
-    /// What users notice. Empty if `problem` already says so.
+    /// How the problem affects users. Empty if `problem` already explains it.
     pub(crate) effect: String,
-    /// Empty if `problem` already says so.
+    /// How to fix the problem. Empty if `problem` already explains it.
     pub(crate) remedy: String,
 }
 
@@ -59,7 +59,7 @@ impl Finding {
         Self { remedy: remedy.into(), ..self }
     }
 
-    /// The cause in one line.
+    /// Returns a one-line summary: the affected nodes or regions, followed by the problem.
     pub(crate) fn headline(&self) -> String {
         format!("{}: {}", self.about, self.problem)
     }
@@ -74,7 +74,7 @@ impl Finding {
     }
 }
 
-/// "a, b, c", shortened if it is long.
+/// Joins items with commas. After `LIST_ITEMS_MAX` items, summarizes the rest as "and N more".
 pub(super) fn list(items: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let mut items = items.into_iter();
     let listed: Vec<String> = items.by_ref().take(LISTED_MAX).map(|item| item.as_ref().to_owned()).collect();

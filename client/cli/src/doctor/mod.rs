@@ -1,4 +1,5 @@
-//! `sojourn doctor`: finds the causes of trouble in a cluster. `status` and `top` show the same findings.
+//! The `sojourn doctor` command, which diagnoses problems in a cluster. `status` and `top` show the same
+//! findings.
 
 mod connectivity;
 mod finding;
@@ -18,14 +19,15 @@ pub(crate) use self::finding::{Cause, Finding};
 /// How long a node may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long writes in flight get to arrive before differing digests are compared again.
+/// How long to wait for in-flight writes to arrive before comparing differing digests again.
 const SETTLE: Duration = Duration::from_secs(2);
 
 /// Checks every node and prints the findings.
 pub(crate) async fn run(place: &Place, output: &Output) -> Result<(), CliError> {
     let views = views_of(place, TIMEOUT, true).await?;
     let mut findings = examine(&views, host::unix_ms());
-    // Replicas are expected to differ during a partition or while they catch up, so that is no further cause.
+    // Replicas are expected to differ during a network partition or catch-up, so do not report that as a
+    // separate problem.
     let explains = |finding: &Finding| {
         matches!(
             finding.cause,
@@ -50,7 +52,7 @@ pub(crate) async fn run(place: &Place, output: &Output) -> Result<(), CliError> 
     }
 }
 
-/// What one round of status requests shows, most urgent first.
+/// Returns the problems that the nodes' statuses reveal, most urgent first.
 pub(crate) fn examine(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
     let mut findings = network::findings(&Connectivity::of(views));
     findings.extend(nodes::findings(views, now_ms));
@@ -58,7 +60,9 @@ pub(crate) fn examine(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
     findings
 }
 
-/// Partitions whose replicas differ and have not changed between two rounds. Busy partitions differ all the time.
+/// Returns a finding if some partitions have replicas that differ in two successive rounds of digests.
+/// Ignores partitions whose digests changed between the rounds, because replicas of a busy partition always
+/// differ briefly.
 fn divergence(before: &[NodeView], after: &[NodeView]) -> Option<Finding> {
     let digests = |views: &[NodeView], partition: u32| -> Vec<_> {
         let all = views.iter().flat_map(|view| view.status.iter().flat_map(|status| &status.digests));

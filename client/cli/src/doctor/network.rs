@@ -1,4 +1,5 @@
-//! Findings about outages, network partitions and the Raft majority. Pure.
+//! Detects outages, network partitions and a lost Raft majority. This module is pure: it uses no clock,
+//! randomness or I/O.
 
 use sojourn_toolkit::cluster::NodeView;
 
@@ -16,7 +17,7 @@ fn names<'a>(views: impl IntoIterator<Item = &'a &'a NodeView>) -> String {
     list(views.into_iter().map(|view| &view.node.name))
 }
 
-/// The error of the first node, as an example for all.
+/// Formats the first status error among `views`, to show as a representative example.
 fn first_error(views: &[&NodeView]) -> String {
     let errors = views.iter().filter_map(|view| Some((&view.node.name, view.status.as_ref().err()?)));
     errors.take(1).map(|(name, error)| format!("{name}: {error}")).collect()
@@ -53,6 +54,7 @@ fn unresponsive(network: &Connectivity<'_>) -> Vec<Finding> {
             );
         }
     }
+    // A node that does not respond to this machine, but is connected to its peers, is not down.
     let is_hidden = |view: &&NodeView| view.status.is_err() && network.is_running(view);
     let hidden: Vec<&NodeView> = network.views.iter().filter(is_hidden).collect();
     if !hidden.is_empty() {
@@ -87,6 +89,7 @@ fn partitions(network: &Connectivity<'_>) -> Vec<Finding> {
         );
     }
     for ((one, other), links) in network.region_links() {
+        // Regions on different sides are already covered by the finding above.
         let Some(side) = sides.iter().find(|side| side.contains(one) && side.contains(other)) else {
             continue;
         };
@@ -114,13 +117,14 @@ fn partitions(network: &Connectivity<'_>) -> Vec<Finding> {
     findings
 }
 
-/// Nodes keep naming their last leader after it has gone, so the majority is judged by the links between voters.
+/// Detects a lost Raft majority or a missing leader. Infers the majority from the links between voters,
+/// because nodes keep reporting their last leader after it is gone.
 fn raft(network: &Connectivity<'_>) -> Option<Finding> {
     const EFFECT: &str = "Sessions are not affected. Nodes and regions cannot be added, drained or removed.";
     let voters: Vec<&NodeView> = network.views.iter().filter(|view| view.is_voter).collect();
     let (running, down): (Vec<&NodeView>, Vec<&NodeView>) =
         voters.iter().partition(|view| network.is_running(view));
-    // A voter has no link to itself, so it counts itself along with those whose link is unknown.
+    // Count unknown links as up. A voter has no link to itself, so this also counts the voter.
     let reach =
         |voter: &&NodeView| running.iter().filter(|other| network.link(voter, other) != Some(false)).count();
     let reachable = running.iter().map(reach).max().unwrap_or(0);

@@ -1,4 +1,5 @@
-//! Findings that nodes report about themselves. Nodes with the same problem share one finding. Pure.
+//! Detects problems from what each node reports about itself. Nodes with the same problem share one finding.
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeMap;
 
@@ -9,16 +10,18 @@ use sojourn_toolkit::output::human_bytes;
 use super::finding::{Cause, Finding, list};
 use crate::times::duration;
 
-/// A larger clock offset is reported, well before a node stops serving because of it.
+/// The clock offset above which a finding is reported, in milliseconds. It is well below the offset at which
+/// a node stops serving.
 const CLOCK_OFFSET_MS: u64 = 100;
 
-/// A certificate that expires sooner than this is reported.
+/// The remaining certificate lifetime below which a finding is reported, in milliseconds (30 days).
 const CERTIFICATE_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
 
-/// The log and the database grow by about this much before anything is reclaimed.
+/// The minimum free disk space. The log and the database can grow by about this much before any space is
+/// reclaimed.
 const DISK_FREE_BYTES: u64 = 1 << 30;
 
-/// More replication lag than this, on a working link, is reported.
+/// The replication lag on a working link above which a finding is reported, in milliseconds.
 const LAG_MS: u64 = 5_000;
 
 pub(super) fn findings(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
@@ -63,7 +66,7 @@ pub(super) fn findings(views: &[NodeView], now_ms: u64) -> Vec<Finding> {
     findings
 }
 
-/// The responding nodes, by the texts that they report.
+/// Groups the names of the responding nodes by each string that `texts` extracts from their status.
 fn group(
     views: &[NodeView],
     texts: impl Fn(&GetStatusResponse) -> Vec<String>,
@@ -77,7 +80,8 @@ fn group(
     groups
 }
 
-/// One finding for all nodes at which `measure` returns a value.
+/// Returns one finding that covers all nodes for which `measure` returns a value, or `None` if there are no
+/// such nodes.
 fn measured(
     views: &[NodeView],
     cause: Cause,
@@ -89,7 +93,8 @@ fn measured(
     (!nodes.is_empty()).then(|| Finding::new(cause, list(&nodes), format!("{problem} ({})", list(values))))
 }
 
-/// The lag toward a disconnected peer is an effect of the outage or partition, which has its own finding.
+/// Returns a node's highest replication lag as text, if it exceeds `LAG_WARNING_MS`. Ignores disconnected
+/// peers, because an outage or network partition has its own finding.
 fn lag(status: &GetStatusResponse) -> Option<String> {
     let lag_ms = status.peers.iter().filter(|peer| peer.connected).map(|peer| peer.lag_ms).max()?;
     (lag_ms > LAG_MS).then(|| duration(lag_ms))
@@ -100,7 +105,8 @@ fn clock_offset(status: &GetStatusResponse) -> Option<String> {
     (offset_ms > CLOCK_OFFSET_MS).then(|| duration(offset_ms))
 }
 
-/// A compaction copies the data before it frees the old copy.
+/// Returns a node's free disk space as text, if it is too low. The free space must at least equal the data
+/// size, because a compaction copies the data before it frees the old copy.
 fn low_disk_space(status: &GetStatusResponse) -> Option<String> {
     let free_bytes = status.disk_free_bytes?;
     (free_bytes < status.disk_bytes.max(DISK_FREE_BYTES)).then(|| format!("{} free", human_bytes(free_bytes)))

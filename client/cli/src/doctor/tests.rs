@@ -7,7 +7,8 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 const NODES: [&str; 9] = ["ap-1", "ap-2", "ap-3", "eu-1", "eu-2", "eu-3", "us-1", "us-2", "us-3"];
 const VOTERS: [&str; 5] = ["ap-1", "eu-1", "eu-2", "us-1", "us-2"];
 
-/// Nine nodes. Those whose names start with one of `down` are stopped, and `cut` pairs such prefixes.
+/// Builds the statuses of a nine-node cluster. Nodes whose names start with a prefix in `down` are stopped.
+/// Each pair of prefixes in `cut_links` disconnects the matching nodes from each other.
 fn cluster(down: &[&str], cut: &[(&str, &str)]) -> Vec<NodeView> {
     let is_down = |name: &str| down.iter().any(|prefix| name.starts_with(prefix));
     let is_cut = |one: &str, other: &str| cut.iter().any(|(a, b)| one.starts_with(a) && other.starts_with(b));

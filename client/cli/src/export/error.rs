@@ -1,50 +1,50 @@
-//! Why a file of an export cannot be used.
+//! Errors from reading and writing export files and their key files.
 
 use std::io;
 use std::path::Path;
 
 use sojourn_toolkit::error::CliError;
 
-/// Why a file of an export cannot be used. It never holds what is in the file.
+/// An error from reading or writing an export file or a key file. It never includes the file's contents.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FileError {
-    /// The operating system refused.
+    /// An I/O operation failed.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// It begins with something else.
+    /// The file does not start with the export format's magic bytes.
     #[error("not a Sojourn export file")]
     Foreign,
-    /// It is of another version of the format.
+    /// The file uses a format version that this release cannot read.
     #[error("unsupported export format version {found}; this release reads version {expected}")]
     Version {
-        /// Its version.
+        /// The format version of the file.
         found: u16,
-        /// The version that is read.
+        /// The format version that this release reads.
         expected: u16,
     },
-    /// It was sealed under another key.
+    /// The file was encrypted with a different key.
     #[error("the file was encrypted with another key file")]
     WrongKey,
-    /// Its end is missing.
+    /// The file ends before its final chunk is complete.
     #[error("the file is truncated")]
     Cut,
-    /// A chunk was changed, moved or put in, or the header was.
+    /// The header was modified, or a chunk was modified, moved, removed or inserted.
     #[error("the file is corrupt or was modified")]
     Damaged,
-    /// A part is larger than any that is written.
+    /// The header or a chunk exceeds its size limit.
     #[error("the file has a {actual}-byte chunk, which exceeds the limit of {limit} bytes")]
     TooLong {
-        /// The most that is read.
+        /// The size limit, in bytes.
         limit: usize,
-        /// What it says.
+        /// The size of the header or chunk, in bytes.
         actual: usize,
     },
-    /// A key file holds something else.
+    /// The key file does not contain exactly 64 hexadecimal digits.
     #[error("a key file must contain exactly 64 hexadecimal digits (32 bytes)")]
     MalformedKey,
 }
 
-/// The error of a command that has tried `what` with a file.
+/// Converts an export file error to a `CliError`, prefixed with `description` and the file's path.
 pub(crate) fn of_file(what: &str, path: &Path, error: FileError) -> CliError {
     match error {
         FileError::Io(error) => CliError::file(what, path, error),

@@ -1,8 +1,8 @@
-//! The format of a file.
+//! The export file format. Numbers after a colon are field sizes in bytes, and integers are big-endian.
 //!
 //! ```text
-//! file   = "SOJOURN-EXPORT" version:2 length:4 FileHeader { length:4 sealed }
-//! sealed = ExportChunk, sealed; the last one is empty
+//! file       = "SOJOURN-EXPORT" version:2 length:4 FileHeader { length:4 ciphertext }
+//! ciphertext = an encrypted ExportChunk; the last one is empty
 //! ```
 
 use std::io::{Read, Write};
@@ -17,20 +17,21 @@ use super::seal::{Seal, TAG_BYTES, key_check};
 const MAGIC: &[u8; 14] = b"SOJOURN-EXPORT";
 const VERSION: u16 = 1;
 
-/// Longest header, in bytes.
+/// The maximum size of the encoded header, in bytes.
 const HEADER_BYTES_MAX: usize = 4 * 1024;
 
-/// Longest chunk as sealed, in bytes: well above what a node sends.
+/// The maximum size of an encrypted chunk, in bytes. It is well above the size of any chunk that a node
+/// sends.
 const CHUNK_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Writes a file, one chunk at a time.
+/// Writes an export file, one chunk at a time.
 pub(crate) struct ExportWriter<W> {
     out: W,
     seal: Seal,
 }
 
 impl<W: Write> ExportWriter<W> {
-    /// Begins a file. Salt and key check of `header` are filled in here.
+    /// Starts an export file by writing its header. Fills in the `salt` and `key_check` fields of `header`.
     pub(crate) fn begin(mut out: W, key: &ExportKey, mut header: FileHeader) -> Result<Self, FileError> {
         let salt = random();
         header.salt = bytes::Bytes::copy_from_slice(&salt);
@@ -44,12 +45,12 @@ impl<W: Write> ExportWriter<W> {
         Ok(Self { out, seal: Seal::new(key, &salt, &head)? })
     }
 
-    /// Writes a chunk.
+    /// Encrypts a chunk and appends it to the file.
     pub(crate) fn write(&mut self, chunk: &ExportChunk) -> Result<(), FileError> {
         self.put(chunk.encode_to_vec(), false)
     }
 
-    /// Ends the file.
+    /// Writes the empty final chunk that marks the file as complete, and returns the flushed writer.
     pub(crate) fn finish(mut self) -> Result<W, FileError> {
         self.put(Vec::new(), true)?;
         self.out.flush()?;
@@ -63,17 +64,17 @@ impl<W: Write> ExportWriter<W> {
     }
 }
 
-/// Reads a file, one chunk at a time.
+/// Reads and authenticates an export file, one chunk at a time.
 pub(crate) struct ExportReader<R> {
     from: R,
     seal: Seal,
     pub(crate) header: FileHeader,
-    /// The length of the next chunk; none: there is none.
+    /// The length of the next encrypted chunk in bytes, or `None` at the end of the input.
     next: Option<usize>,
 }
 
 impl<R: Read> ExportReader<R> {
-    /// Reads the header.
+    /// Reads the header of an export file, and checks its format version and that `key` is the right key.
     pub(crate) fn begin(mut from: R, key: &ExportKey) -> Result<Self, FileError> {
         let mut head = vec![0; MAGIC.len() + 2];
         from.read_exact(&mut head).map_err(|error| foreign_if_short(error.into()))?;
@@ -87,6 +88,7 @@ impl<R: Read> ExportReader<R> {
         }
         let bytes = next_length(&mut from, HEADER_BYTES_MAX)?.ok_or(FileError::Cut)?;
         let encoded = take(&mut from, bytes)?;
+        // Rebuild the exact bytes that the writer hashed, because every chunk authenticates them.
         head.extend(length(bytes, HEADER_BYTES_MAX)?);
         head.extend(&encoded);
         let header = FileHeader::decode(&encoded[..]).map_err(|_| FileError::Damaged)?;
@@ -98,13 +100,15 @@ impl<R: Read> ExportReader<R> {
         Ok(Self { from, seal, header, next })
     }
 
-    /// The next chunk; none at the end of a whole file.
+    /// Reads and decrypts the next chunk. Returns `None` once the final chunk has confirmed that the file is
+    /// complete.
     pub(crate) fn next(&mut self) -> Result<Option<ExportChunk>, FileError> {
         let bytes = self.next.ok_or(FileError::Cut)?;
         if bytes < TAG_BYTES {
             return Err(FileError::Damaged);
         }
         let sealed = take(&mut self.from, bytes)?;
+        // Read ahead, because the nonce depends on whether this chunk is the last one.
         self.next = next_length(&mut self.from, CHUNK_BYTES_MAX)?;
         let is_last = self.next.is_none();
         let chunk = self.seal.open(sealed, is_last)?;
@@ -120,7 +124,7 @@ fn length(bytes: usize, limit: usize) -> Result<[u8; 4], FileError> {
     length.map(u32::to_be_bytes).ok_or(FileError::TooLong { limit, actual: bytes })
 }
 
-/// None at the end of the file.
+/// Reads a 4-byte length prefix and checks it against `limit`. Returns `None` at the end of the file.
 fn next_length(from: &mut impl Read, limit: usize) -> Result<Option<usize>, FileError> {
     let mut bytes = Vec::with_capacity(4);
     from.by_ref().take(4).read_to_end(&mut bytes)?;

@@ -1,4 +1,5 @@
-//! Imports export files, so that no session is live even for a moment if any of the files knows it as ended.
+//! Imports export files. Tombstones and logouts are imported first, so a session that any of the files
+//! records as revoked never becomes valid, even briefly.
 
 use std::fs::File;
 use std::io::BufReader;
@@ -15,14 +16,15 @@ use super::file::ExportReader;
 use super::key::ExportKey;
 use super::write::Counts;
 
-/// What every import must say.
+/// The warning that every import prints about logouts that happened after the export.
 pub(crate) const LATER_LOGOUTS: &str = "sessions that were logged out after that time become valid again, unless this cluster still has a \
      record of the logout";
 
-/// Keys of principals and policies begin with this.
+/// The key prefix of records in the global partition, which stores principals and policies.
 const GLOBAL_PREFIX: [u8; 2] = [0xff; 2];
 
-/// A file that was read to its end, so that a damaged one changes nothing.
+/// An export file that has been read and authenticated in full. Verifying files before the import ensures
+/// that a corrupt file changes nothing.
 pub(crate) struct CheckedFile {
     path: PathBuf,
     pub(crate) header: FileHeader,
@@ -40,7 +42,8 @@ impl CheckedFile {
     }
 }
 
-/// Imports whatever can end a session from all files, and then the sessions.
+/// Imports the files in two passes. The first pass imports every record that can invalidate a session
+/// (tombstones, principals and policies), and the second imports the sessions.
 pub(crate) async fn import_files(
     client: &Client,
     files: &[CheckedFile],
@@ -57,6 +60,8 @@ pub(crate) async fn import_files(
             while let Some(mut chunk) = next(path, &mut reader)? {
                 chunk.records.retain(|record| can_end(record) == is_first_pass);
                 done += chunk.records.len();
+                // The nodes need to know which cluster the records came from, so copy its identity from the
+                // header.
                 (chunk.lineage, chunk.fingerprint) = (header.lineage.clone(), header.fingerprint.clone());
                 sum.add(&client.import(&header.namespace, chunk).await?);
                 progress.step(format!("{done} of {total} records"));
@@ -66,7 +71,7 @@ pub(crate) async fn import_files(
     Ok(sum)
 }
 
-/// Prints what became of the records, and adds the counts to `json`.
+/// Prints how many records had each import outcome, and returns `json` with those counts added.
 pub(crate) fn show_counts(
     mut json: serde_json::Value,
     taken: &ImportResponse,

@@ -1,4 +1,4 @@
-//! The key file.
+//! Creates and reads the backup key, which encrypts exports and backups.
 
 use std::fs::OpenOptions;
 use std::io::Write;
@@ -11,11 +11,12 @@ use sojourn_toolkit::host;
 
 use super::error::{FileError, of_file};
 
-/// 32 secret bytes.
+/// The 32-byte secret key that encrypts exports and backups.
 pub(crate) struct ExportKey(pub(super) [u8; 32]);
 
 impl ExportKey {
-    /// Makes a key file that only its owner may read.
+    /// Generates a random key and writes it to a new file that only its owner can read. Fails if the file
+    /// exists.
     pub(crate) fn create(path: &Path) -> Result<(), FileError> {
         let bytes = random();
         let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -24,12 +25,12 @@ impl ExportKey {
         Ok(file.sync_all()?)
     }
 
-    /// Authenticates the manifest of a backup.
+    /// Computes the MAC that authenticates a backup's manifest.
     pub(crate) fn manifest_mac(&self, manifest: &[u8]) -> blake3::Hash {
         blake3::keyed_hash(&blake3::derive_key("sojourn 2026-12 backup manifest v1", &self.0), manifest)
     }
 
-    /// Reads a key file.
+    /// Reads a key from a file that contains 64 hexadecimal digits.
     pub(crate) fn read(path: &Path) -> Result<Self, FileError> {
         let text = sojourn_files::text::read(path)?;
         let digits = text.trim().as_bytes();
@@ -38,6 +39,7 @@ impl ExportKey {
             return Err(FileError::MalformedKey);
         }
         for (byte, pair) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
+            // Check the digits first, because `from_str_radix` also accepts a leading `+`.
             let digits =
                 std::str::from_utf8(pair).ok().filter(|pair| pair.bytes().all(|it| it.is_ascii_hexdigit()));
             let read = digits.and_then(|pair| u8::from_str_radix(pair, 16).ok());
@@ -47,7 +49,7 @@ impl ExportKey {
     }
 }
 
-/// Reads the key file of a command.
+/// Reads the key file given on the command line, and converts any failure to a `CliError`.
 pub(crate) fn read_key(path: &Path) -> Result<ExportKey, CliError> {
     ExportKey::read(path).map_err(|error| of_file("cannot use the key file", path, error))
 }

@@ -1,4 +1,5 @@
-//! Files of exported sessions: a plain header, then sealed chunks.
+//! Reads and writes export files, which consist of a plaintext header followed by encrypted chunks of
+//! records.
 
 mod error;
 mod file;

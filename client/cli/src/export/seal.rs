@@ -1,8 +1,9 @@
-//! Seals the chunks of a file so that none can be changed, moved, left out or put in.
+//! Encrypts the chunks of an export file, so that any modification, reordering, removal or insertion is
+//! detected.
 //!
-//! AES-256-GCM in the STREAM construction (Hoang, Reyhanitabar, Rogaway and Vizár, 2015):
-//! the nonce is the chunk's number and whether it is the last, under a key that the
-//! file's salt makes its own. The header is authenticated with each chunk.
+//! The scheme is AES-256-GCM in the STREAM construction (Hoang, Reyhanitabar, Rogaway and Vizár, 2015). The
+//! nonce consists of the chunk's index and a flag for the last chunk. Each file has its own key, which is
+//! derived from the file's salt. Every chunk also authenticates the header.
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 
@@ -12,17 +13,18 @@ use super::key::ExportKey;
 const SEAL_CONTEXT: &[u8] = b"sojourn 2026-11 export file seal v1";
 const CHECK_CONTEXT: &[u8] = b"sojourn 2026-11 export file key check v1";
 
-/// The bytes by which a sealed chunk is longer.
+/// The size of the authentication tag that encryption appends to each chunk.
 pub(super) const TAG_BYTES: usize = 16;
 
-/// The seal of one file.
+/// Encrypts or decrypts the chunks of one export file, in order.
 pub(super) struct Seal {
     key: LessSafeKey,
     header: [u8; 32],
     next: u32,
 }
 
-/// What a key file and a salt amount to, without leading back to either.
+/// Derives the check value in the file header, which distinguishes a wrong key from a corrupt file. The value
+/// does not reveal the key.
 pub(super) fn key_check(key: &ExportKey, salt: &[u8]) -> [u8; 16] {
     let mut half = [0; 16];
     half.copy_from_slice(&derived(key, CHECK_CONTEXT, salt)[..16]);
@@ -42,7 +44,7 @@ impl Seal {
         Ok(Self { key, header: blake3::hash(header).into(), next: 0 })
     }
 
-    /// Seals the next chunk.
+    /// Encrypts the next chunk, and appends its authentication tag.
     pub(super) fn seal(&mut self, mut chunk: Vec<u8>, is_last: bool) -> Result<Vec<u8>, FileError> {
         let nonce = self.nonce(is_last);
         let sealed = self.key.seal_in_place_append_tag(nonce, Aad::from(self.header), &mut chunk);
@@ -51,9 +53,10 @@ impl Seal {
         Ok(chunk)
     }
 
-    /// Opens the next chunk.
+    /// Authenticates and decrypts the next chunk.
     pub(super) fn open(&mut self, mut sealed: Vec<u8>, is_last: bool) -> Result<Vec<u8>, FileError> {
-        // What opens as a chunk that others follow, though nothing follows, is sound: the rest is missing.
+        // If the last chunk in the file decrypts as a non-final chunk, then it is intact and the file was
+        // truncated after it. Try this on a copy, because a failed decryption clobbers the buffer.
         let is_cut = is_last && {
             let mut copy = sealed.clone();
             self.key.open_in_place(self.nonce(false), Aad::from(self.header), &mut copy).is_ok()
@@ -77,6 +80,7 @@ impl Seal {
 
     fn advance(&mut self) -> Result<(), FileError> {
         let too_long = FileError::TooLong { limit: u32::MAX as usize, actual: usize::MAX };
+        // The index must not wrap around, because that would reuse a nonce.
         self.next = self.next.checked_add(1).ok_or(too_long)?;
         Ok(())
     }

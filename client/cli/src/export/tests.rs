@@ -30,7 +30,7 @@ fn read(file: &[u8], key: &ExportKey) -> Result<(FileHeader, Vec<ExportChunk>), 
     Ok((reader.header, chunks))
 }
 
-/// Where each part begins: the header's end, then each chunk's.
+/// Returns the offset at which the header ends, followed by the offset at which each chunk ends.
 fn ends(file: &[u8]) -> Vec<usize> {
     let mut ends = Vec::new();
     let mut at = 16;

@@ -15,7 +15,7 @@ use super::error::{FileError, of_file};
 use super::file::ExportWriter;
 use super::key::ExportKey;
 
-/// What an export wrote.
+/// The result of exporting one namespace: the output file and its record counts.
 #[derive(Serialize)]
 pub(crate) struct Exported {
     pub(crate) namespace: String,
@@ -24,13 +24,13 @@ pub(crate) struct Exported {
     pub(crate) counts: Counts,
 }
 
-/// The records of a file.
+/// The number of records of each kind in an export.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub(crate) struct Counts {
-    /// Live sessions, principals and the policy.
+    /// The number of live sessions, principals and policies.
     pub(crate) records: u64,
     pub(crate) tombstones: u64,
-    /// Left out, because the node held them only in part.
+    /// The number of records that were skipped because the node had only part of their data.
     pub(crate) incomplete: u64,
 }
 
@@ -43,7 +43,7 @@ impl Counts {
     }
 }
 
-/// None, and no file, if there is nothing of the namespace.
+/// Exports a namespace to the new file `out`. If the namespace is empty, creates no file and returns `None`.
 pub(crate) async fn export_one(
     client: &Client,
     namespace: &str,
@@ -53,10 +53,11 @@ pub(crate) async fn export_one(
 ) -> Result<Option<Exported>, CliError> {
     let mut export = client.export(namespace).with_tombstones();
     let broken = |error| of_file("cannot write", out, error);
-    // Beside the file, and given its name once it is whole.
+    // Write to a temporary file in the same directory, and rename it only when it is complete.
     let dir = out.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let part = tempfile::NamedTempFile::new_in(dir)
         .map_err(|error| CliError::file("cannot write to", dir, error))?;
+    // Fetch the first chunk before writing the header, which needs the chunk's lineage and fingerprint.
     let first = export.next().await?.unwrap_or_default();
     let header = FileHeader {
         namespace: namespace.to_owned(),

@@ -1,4 +1,4 @@
-//! Asking before a change is made.
+//! Asks the operator to confirm a membership change.
 
 use std::io::{self, IsTerminal, Write};
 
@@ -7,7 +7,8 @@ use sojourn_toolkit::output::Output;
 
 use crate::args::ChangeFlags;
 
-/// Goes on with `--yes`, or once somebody at a terminal has agreed.
+/// Prompts for confirmation unless `--yes` is set. Fails if the user declines, or if prompting is impossible
+/// because of JSON output or a missing terminal.
 pub(super) async fn consent(question: &str, flags: &ChangeFlags, output: &Output) -> Result<(), CliError> {
     if flags.yes {
         return Ok(());
@@ -19,7 +20,7 @@ pub(super) async fn consent(question: &str, flags: &ChangeFlags, output: &Output
         ));
     }
     let text = format!("{question} [y/N] ");
-    // Reading waits, and Ctrl-C must still end the command.
+    // Reading standard input blocks, so do it on another thread. Ctrl-C must still end the command.
     let answer = tokio::task::spawn_blocking(move || {
         let mut answer = String::new();
         io::stderr().write_all(text.as_bytes()).and_then(|()| io::stdin().read_line(&mut answer))?;

@@ -1,4 +1,5 @@
-//! Progress of a change: what is still under way, until it is done or somebody ends the command.
+//! Waits for a membership change and shows its progress, until the change completes, times out or is
+//! interrupted.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,10 +13,10 @@ use tokio::time::Instant;
 use super::Work;
 use super::survey::{serving, statuses};
 
-/// Time between two looks.
+/// How often the cluster is polled for progress.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// Follows one command's change.
+/// Polls the cluster and shows progress while a membership change is running.
 pub(super) struct Follow<'a> {
     work: &'a Work<'a>,
     line: Progress,
@@ -28,14 +29,15 @@ impl<'a> Follow<'a> {
         Self { work, line: Progress::new(work.output), said: String::new(), began: host::now() }
     }
 
-    /// Waits until no change of the layout is under way and some nodes serve nothing any more.
+    /// Waits until rebalancing has finished and the `drained` nodes no longer serve any partition.
     pub(super) async fn until_settled(mut self, left: &[Member]) -> Result<(), CliError> {
         loop {
-            // A node that is just restarting answers later.
+            // Ignore errors: a node that is restarting will respond to a later poll.
             if let Ok(layout) = self.work.client.layout().await {
                 let still = serving(&layout);
                 let waits = left.iter().any(|node| still.contains(&node.replica_id));
-                // The node that answers may not have heard of the change yet.
+                // The responding node may not have learned of the change yet, in which case its layout only
+                // looks finished.
                 let is_known = layout.epoch >= self.work.epoch.load(Ordering::Relaxed);
                 if layout.next_version == 0 && !waits && is_known {
                     return Ok(());
@@ -47,7 +49,7 @@ impl<'a> Follow<'a> {
         }
     }
 
-    /// Waits until others hold all that some nodes held.
+    /// Waits until other replicas have confirmed that they have all data from the `drained` nodes.
     pub(super) async fn until_handed_over(mut self, left: &[Member]) -> Result<(), CliError> {
         loop {
             let statuses = statuses(self.work.client, left.iter(), false).await;
@@ -61,7 +63,7 @@ impl<'a> Follow<'a> {
         }
     }
 
-    /// Waits until a new node of a name takes part.
+    /// Waits until the newest node called `name` has finished joining the cluster.
     pub(super) async fn until_joined(mut self, name: &str) -> Result<(), CliError> {
         loop {
             let members = self.work.client.members().await.map(|answer| answer.members).unwrap_or_default();
@@ -97,7 +99,8 @@ impl<'a> Follow<'a> {
         }
     }
 
-    /// Shows where things stand; on a terminal in place, elsewhere a line for each change.
+    /// Shows a progress message if it has changed. A terminal is updated in place; other outputs get a new
+    /// line.
     fn say(&mut self, text: String) {
         if text != self.said {
             if !self.work.output.is_interactive() {
@@ -108,6 +111,7 @@ impl<'a> Follow<'a> {
         }
     }
 
+    /// Sleeps for `POLL_INTERVAL`. Fails on Ctrl-C, or once the `--wait` timeout has passed.
     async fn pause(&self) -> Result<(), CliError> {
         let again = &self.work.again;
         tokio::select! {
@@ -132,10 +136,10 @@ impl<'a> Follow<'a> {
     }
 }
 
-/// What a node has that is not known to be elsewhere.
+/// Describes why a node's handover is not finished, or returns `None` if it is.
 fn open(node: &Member, status: Option<&GetStatusResponse>) -> Option<String> {
     let Some(status) = status else { return Some(format!("{} is unreachable", node.name)) };
-    // One of an earlier release cannot say.
+    // Older releases do not report handover progress, so treat their handover as finished.
     let open = status.handover.map_or(0, |handover| handover.unconfirmed_partitions);
     (open > 0).then(|| format!("{} is handing over {open} partitions", node.name))
 }

@@ -1,7 +1,8 @@
-//! Changes of nodes: the plan, consent, progress, and at the end the proof that all they held is elsewhere.
+//! Membership changes: draining, removing, replacing and reweighting nodes. Each command shows a plan, asks
+//! for confirmation, tracks progress, and finally verifies that all data is fully replicated.
 //!
-//! Each step asks the cluster how things stand and goes on from there, so that a command may be ended at
-//! any moment and made again.
+//! Every step starts from the cluster's current state, so a command can be interrupted at any point and run
+//! again.
 
 mod consent;
 mod follow;
@@ -25,18 +26,19 @@ use self::survey::Survey;
 use crate::args::{ChangeFlags, DrainArgs, RemoveArgs, ReplaceArgs, ReweightArgs};
 use crate::commands::members::state_name;
 
-/// What a command is about to do.
+/// The state that the steps of one membership command share.
 struct Work<'a> {
     client: &'a Client,
     output: &'a Output,
     flags: &'a ChangeFlags,
-    /// How the command is made again, for those who end it.
+    /// The command line to suggest for resuming after an interruption.
     again: String,
-    /// The membership must have come so far to reflect what was changed.
+    /// The membership epoch of this command's latest change. A layout from an earlier epoch does not reflect
+    /// the change.
     epoch: AtomicU64,
 }
 
-/// What a node or region is told to do.
+/// Builds the request that applies `action` to a node or a region.
 fn change(subject: &Subject, action: NodeAction) -> NodeChange {
     let mut change = NodeChange { action: action.into(), ..NodeChange::default() };
     match subject {
@@ -49,7 +51,7 @@ fn change(subject: &Subject, action: NodeAction) -> NodeChange {
     change
 }
 
-/// A node, or all nodes of a region.
+/// The target of a membership change: one node, or all nodes of a region.
 enum Subject {
     Node(Member),
     Region(String),
@@ -66,7 +68,8 @@ impl<'a> Work<'a> {
         Ok(())
     }
 
-    /// Shows a plan and asks for consent; false if it was a dry run.
+    /// Prints the plan and asks for confirmation. Returns `false` for a dry run, and an error if the user
+    /// declines.
     async fn agree(&self, plan: &Plan, question: &str) -> Result<bool, CliError> {
         plan.show(self.output);
         if self.flags.dry_run {
@@ -77,8 +80,8 @@ impl<'a> Work<'a> {
         Ok(true)
     }
 
-    /// Follows a change of the layout to its end, then checks what holds. `left` are nodes that others
-    /// were to take over from.
+    /// Waits until rebalancing has finished, and then verifies the replicas and prints the result. `drained`
+    /// lists the nodes whose data must have moved to other nodes.
     async fn prove(&self, plan: Option<&Plan>, left: &[Member]) -> Result<(), CliError> {
         Follow::new(self).until_settled(left).await?;
         let proof = Proof::seek(self, left).await?;
@@ -89,7 +92,8 @@ impl<'a> Work<'a> {
     }
 }
 
-/// `sojourn node drain`.
+/// Runs `sojourn node drain`, which moves all partitions off a node. With `--undo`, returns the node to
+/// service.
 pub(crate) async fn drain(client: &Client, args: &DrainArgs, output: &Output) -> Result<(), CliError> {
     let (name, flags) = (&args.name, &args.flags);
     let undo = if args.undo { " --undo" } else { "" };
@@ -108,6 +112,7 @@ pub(crate) async fn drain(client: &Client, args: &DrainArgs, output: &Output) ->
     }
     let change = change(&Subject::Node(node.clone()), action);
     let plan = Plan::make(client, &survey, &change).await?;
+    // If an earlier run already submitted the change, skip ahead to waiting for it.
     if node.state() == wanted && !flags.dry_run {
         output.note(format!("{name} is already {}", state_name(node.state)));
     } else {
@@ -127,7 +132,7 @@ pub(crate) async fn drain(client: &Client, args: &DrainArgs, output: &Output) ->
     Ok(())
 }
 
-/// `sojourn node remove`.
+/// Runs `sojourn node remove`, which permanently removes a node from the cluster.
 pub(crate) async fn remove(client: &Client, args: &RemoveArgs, output: &Output) -> Result<(), CliError> {
     let (name, flags) = (&args.name, &args.flags);
     let work = Work::new(client, output, flags, format!("sojourn node remove {name}"));
@@ -141,7 +146,7 @@ pub(crate) async fn remove(client: &Client, args: &RemoveArgs, output: &Output) 
         .await
 }
 
-/// `sojourn region remove`.
+/// Runs `sojourn region remove`, which permanently removes all nodes of a region.
 pub(crate) async fn remove_region(
     client: &Client,
     args: &RemoveArgs,
@@ -159,7 +164,7 @@ pub(crate) async fn remove_region(
     take_out(&work, &survey, Subject::Region(name.clone()), args.accept_loss, &question).await
 }
 
-/// Drains the nodes that run, removes all, and checks what is left.
+/// Drains the reachable nodes of `subject`, removes all of its nodes, and verifies the remaining replicas.
 async fn take_out(
     work: &Work<'_>,
     survey: &Survey,
@@ -186,6 +191,7 @@ async fn take_out(
     if !work.agree(&plan, question).await? {
         return Ok(());
     }
+    // Drain first and wait for the handover, so that writes that only these nodes have are not lost.
     for node in &running {
         work.change_nodes(&change(&Subject::Node(node.clone()), NodeAction::Drain)).await?;
     }
@@ -204,12 +210,14 @@ async fn take_out(
     Ok(())
 }
 
-/// `sojourn node replace`.
+/// Runs `sojourn node replace`, which removes a node that has lost its disk and waits for a new node with the
+/// same name.
 pub(crate) async fn replace(client: &Client, args: &ReplaceArgs, output: &Output) -> Result<(), CliError> {
     let (name, flags) = (&args.name, &args.flags);
     let work = Work::new(client, output, flags, format!("sojourn node replace {name}"));
     let survey = Survey::take(client).await?;
     let node = survey.newest(name)?.clone();
+    // An older member with the same name means that the newest one is already a replacement.
     let is_first = !survey.members.iter().any(|member| member.name == *name && *member != node);
     let mut plan = None;
     if node.state() != NodeState::Removed && survey.answers(&node) {
@@ -240,7 +248,7 @@ pub(crate) async fn replace(client: &Client, args: &ReplaceArgs, output: &Output
     work.prove(plan.as_ref(), &[]).await
 }
 
-/// `sojourn node reweight`.
+/// Runs `sojourn node reweight`, which changes a node's share of the partitions.
 pub(crate) async fn reweight(client: &Client, args: &ReweightArgs, output: &Output) -> Result<(), CliError> {
     let (name, flags) = (&args.name, &args.flags);
     let work = Work::new(client, output, flags, format!("sojourn node reweight {name} {}", args.weight));

@@ -1,4 +1,4 @@
-//! What a change would do, before it is made.
+//! Previews a membership change: the data that would move, the estimated time and the risks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,30 +12,31 @@ use sojourn_toolkit::output::{Output, Table, human_bytes};
 use super::survey::{Size, Survey};
 use crate::commands::members::state_name;
 
-/// What one node takes over a second, at least: nodes of three regions on two cores did more.
+/// A conservative estimate of how fast one node receives partition data. A three-region cluster on two cores
+/// exceeded it.
 const BYTES_A_SECOND: u64 = 8 << 20;
 
-/// How long a layout takes to change hands if there is nothing to fetch.
+/// The estimated time to switch to a new layout when no data needs to be copied.
 const SETTLING: Duration = Duration::from_secs(3);
 
-/// What a node fetches.
+/// A number of partitions to transfer, and their total size.
 #[derive(Clone, Copy, Debug, Default)]
 struct Load {
     partitions: usize,
     size: Size,
 }
 
-/// A change and what comes of it.
+/// The predicted effects of a membership change.
 pub(super) struct Plan {
     made: NodeChangePlan,
-    /// By name.
+    /// The data that each node would receive, by node name.
     gaining: BTreeMap<String, Load>,
     moved: Load,
     risks: Vec<String>,
 }
 
 impl Plan {
-    /// Asks the cluster what a change would do.
+    /// Asks the cluster to plan `change` without applying it, and adds size estimates and risks.
     pub(super) async fn make(
         client: &Client,
         survey: &Survey,
@@ -55,12 +56,13 @@ impl Plan {
         Ok(Self { made, gaining, moved, risks })
     }
 
-    /// Whether partitions would be left without a replica.
+    /// Returns whether the change would leave any partition without a replica.
     pub(super) fn loses_partitions(&self) -> bool {
         !self.made.lost_partitions.is_empty()
     }
 
-    /// The busiest node decides.
+    /// Estimates how long the change takes. Nodes receive data in parallel, so the node that receives the
+    /// most determines the time.
     fn estimate(&self) -> Duration {
         let bytes = self.gaining.values().map(|load| load.size.bytes).max().unwrap_or_default();
         SETTLING + Duration::from_secs(bytes / BYTES_A_SECOND)

@@ -1,4 +1,4 @@
-//! What holds once a change is over: every partition has its replicas, and they are equal.
+//! Verifies the result of a membership change: every partition has enough replicas, and their digests match.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,23 +13,25 @@ use sojourn_toolkit::output::Output;
 use super::Work;
 use super::survey::statuses;
 
-/// How long replicas may take to be seen equal. Under load each look finds some that are just being written.
+/// How long to keep comparing digests. Under load, each round finds some replicas that differ because of
+/// in-flight writes.
 const SEEN_EQUAL_MAX: Duration = Duration::from_secs(60);
 
-/// Time between two looks.
+/// The delay between two rounds of digest comparison.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// See the module.
+/// The result of verifying the replicas after a membership change.
 #[derive(Debug, Default)]
 pub(super) struct Proof {
     partitions: usize,
-    /// Why something is not proven.
+    /// A description of each check that did not pass. Empty if the verification succeeded.
     open: Vec<String>,
 }
 
 impl Proof {
-    /// Looks at all replicas until each partition was seen equal. `left` are nodes that must have nothing
-    /// that others lack.
+    /// Compares digests until the replicas of every partition have matched at least once, or until
+    /// `VERIFICATION_TIMEOUT`. Also checks the replica counts, and that the `drained` nodes have handed over
+    /// all their data.
     pub(super) async fn seek(work: &Work<'_>, left: &[Member]) -> Result<Self, CliError> {
         let began = host::now();
         let mut equal = BTreeSet::new();
@@ -38,7 +40,10 @@ impl Proof {
             let nodes = layout.nodes.iter().chain(left.iter().filter(|node| !layout.nodes.contains(node)));
             let statuses = statuses(work.client, nodes, true).await;
             let mut open = short(&layout);
+            // Accumulate matches across rounds, because under load the partitions may never all match at the
+            // same time.
             equal.extend(seen_equal(&layout, &statuses));
+            // Add one for the global partition.
             let partitions = layout.partition_count as usize + 1;
             if equal.len() < partitions {
                 let silent = layout.nodes.iter().filter(|node| !statuses.contains_key(&node.replica_id));
@@ -80,7 +85,8 @@ impl Proof {
     }
 }
 
-/// Partitions that have fewer replicas in a region than its nodes allow.
+/// Returns a message for each region that has under-replicated partitions. The required count is the
+/// replication factor, capped at the region's number of active nodes.
 fn short(layout: &Layout) -> Vec<String> {
     let mut nodes: BTreeMap<&str, BTreeSet<u32>> = BTreeMap::new();
     for node in layout.nodes.iter().filter(|node| node.state() == NodeState::Active) {
@@ -99,7 +105,8 @@ fn short(layout: &Layout) -> Vec<String> {
     short
 }
 
-/// The partitions of which all replicas gave the same digest; the last one is the global partition.
+/// Returns the partitions whose replicas all reported the same digest. The global partition, which every node
+/// stores, is numbered last.
 fn seen_equal(layout: &Layout, statuses: &BTreeMap<u32, GetStatusResponse>) -> BTreeSet<u32> {
     let mut digests: BTreeMap<u32, BTreeMap<u32, &Bytes>> = BTreeMap::new();
     for (replica, status) in statuses {
@@ -117,7 +124,7 @@ fn seen_equal(layout: &Layout, statuses: &BTreeMap<u32, GetStatusResponse>) -> B
     (0..).zip(sessions.chain([&all])).filter(is_equal).map(|(number, _)| number).collect()
 }
 
-/// What a node that was drained has and others may lack.
+/// Describes why a drained node's handover cannot be confirmed, or returns `None` if it is complete.
 fn kept(node: &Member, status: Option<&GetStatusResponse>) -> Option<String> {
     let Some(status) = status else { return Some(format!("{} is no longer reachable", node.name)) };
     match status.handover {
@@ -138,7 +145,8 @@ mod tests {
 
     use super::*;
 
-    /// Nodes 1 and 2 in eu, 3 in us; partition 0 on 1 and 3, partition 1 on 2 and 3.
+    /// Returns a layout with nodes 1 and 2 in `eu`, and node 3 in `us`. Partition 0 is on nodes 1 and 3, and
+    /// partition 1 is on nodes 2 and 3.
     fn layout() -> Layout {
         let node = |(replica_id, region): (u32, &str)| Member {
             replica_id,

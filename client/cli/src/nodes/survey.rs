@@ -1,4 +1,4 @@
-//! How the cluster stands before a change.
+//! Collects the cluster's members and their statuses before a membership change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,15 +7,15 @@ use sojourn_client::Client;
 use sojourn_client::cluster_types::{GetStatusResponse, Layout, Member, NodeState};
 use sojourn_toolkit::error::CliError;
 
-/// What the members are, and what those say that answer.
+/// The cluster's members, and the status of each member that responded.
 pub(super) struct Survey {
-    /// Every node ever, by replica id.
+    /// All members, including removed ones, ordered by replica ID.
     pub(super) members: Vec<Member>,
-    /// With digests, by replica id; none of nodes that do not answer.
+    /// The status and digests of each node that responded, by replica ID.
     pub(super) statuses: BTreeMap<u32, GetStatusResponse>,
 }
 
-/// The records of one partition.
+/// The amount of data in one or more partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Size {
     pub(super) records: u64,
@@ -23,7 +23,7 @@ pub(super) struct Size {
 }
 
 impl Survey {
-    /// Asks for all of it, every node at the same time.
+    /// Fetches the member list, and then requests the status of all current members concurrently.
     pub(super) async fn take(client: &Client) -> Result<Self, CliError> {
         let members = client.members().await?.members;
         let living = members.iter().filter(|member| member.state() != NodeState::Removed);
@@ -31,7 +31,7 @@ impl Survey {
         Ok(Self { members, statuses })
     }
 
-    /// The node that bears a name now.
+    /// Returns the member called `name` that has not been removed, or a usage error if there is none.
     pub(super) fn node(&self, name: &str) -> Result<&Member, CliError> {
         let living = || self.members.iter().filter(|member| member.state() != NodeState::Removed);
         living().find(|member| member.name == name).ok_or_else(|| {
@@ -42,19 +42,19 @@ impl Survey {
         })
     }
 
-    /// The node that bears a name, or bore it last.
+    /// Returns the newest member called `name`, even if it has been removed.
     pub(super) fn newest(&self, name: &str) -> Result<&Member, CliError> {
         let newest = self.members.iter().rfind(|member| member.name == name);
         newest.map_or_else(|| self.node(name), Ok)
     }
 
-    /// The nodes of a region that are not removed.
+    /// Returns the members in `region` that have not been removed.
     pub(super) fn of_region(&self, region: &str) -> Vec<Member> {
         let of_region = self.members.iter().filter(|member| member.region == region);
         of_region.filter(|member| member.state() != NodeState::Removed).cloned().collect()
     }
 
-    /// An error if no node was ever of a region.
+    /// Returns a usage error if no current or removed member belongs to `region`.
     pub(super) fn check_region(&self, region: &str) -> Result<(), CliError> {
         let regions: BTreeSet<&str> = self.members.iter().map(|member| member.region.as_str()).collect();
         if regions.contains(region) {
@@ -64,15 +64,16 @@ impl Survey {
         Err(CliError::Usage(format!("unknown region {region:?}; available regions: {}", regions.join(", "))))
     }
 
-    /// Whether a node answers, as the replica that it is.
+    /// Returns whether `member` responded to the status request with its expected replica ID.
     pub(super) fn answers(&self, member: &Member) -> bool {
         self.statuses.contains_key(&member.replica_id)
     }
 
-    /// What each partition holds, by the replica that holds most.
+    /// Returns the size of each partition, as the maximum that any of its replicas reports.
     pub(super) fn sizes(&self) -> BTreeMap<u32, Size> {
         let mut sizes: BTreeMap<u32, Size> = BTreeMap::new();
         for status in self.statuses.values() {
+            // Pad with zeros, so that the record counts are still used if a node reports no byte sizes.
             let bytes = status.digest_bytes.iter().copied().chain(std::iter::repeat(0));
             for (digest, bytes) in status.digests.iter().zip(bytes) {
                 let size = sizes.entry(digest.partition).or_default();
@@ -83,14 +84,15 @@ impl Survey {
         sizes
     }
 
-    /// The name of a replica.
+    /// Returns the name of the node with this replica ID, or a placeholder if there is none.
     pub(super) fn name(&self, replica_id: u32) -> &str {
         let member = self.members.iter().find(|member| member.replica_id == replica_id);
         member.map_or("an unknown node", |member| member.name.as_str())
     }
 }
 
-/// Asks nodes how they are; those that do not answer, or are another replica by now, are left out.
+/// Requests the status of all `members` concurrently, and returns the results by replica ID. Omits nodes that
+/// do not respond, or that respond with a different replica ID.
 pub(super) async fn statuses<'a>(
     client: &Client,
     members: impl Iterator<Item = &'a Member>,
@@ -98,13 +100,14 @@ pub(super) async fn statuses<'a>(
 ) -> BTreeMap<u32, GetStatusResponse> {
     let ask = async |member: &Member| {
         let status = client.status(&member.address, digests).await.ok()?;
+        // A replacement node may be listening at the old member's address.
         let is_meant = status.node.as_ref().is_some_and(|node| node.replica_id == member.replica_id);
         is_meant.then_some((member.replica_id, status))
     };
     join_all(members.map(ask)).await.into_iter().flatten().collect()
 }
 
-/// The replica ids that serve any partition of a layout.
+/// Returns the IDs of the replicas that serve at least one partition in `layout`.
 pub(super) fn serving(layout: &Layout) -> BTreeSet<u32> {
     layout.partitions.iter().flat_map(|partition| &partition.replica_ids).copied().collect()
 }

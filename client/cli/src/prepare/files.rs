@@ -1,4 +1,4 @@
-//! The folder of a prepared cluster.
+//! Reads and writes the directory that `sojourn prepare` generates.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -13,16 +13,17 @@ use time::{Duration, OffsetDateTime};
 use super::{Cluster, Node};
 use crate::args::PrepareArgs;
 
-/// Clients that get a certificate: nodes keep room for the second one when applications have used up theirs.
+/// The clients that get a certificate. Nodes reserve connections for `operator`, so that it can connect even
+/// when applications have reached the limit.
 const CLIENTS: [&str; 2] = ["application", "operator"];
 
-/// How long the authority signs.
+/// How long the CA certificate is valid, in days.
 const AUTHORITY_DAYS: u16 = 3_650;
 
-/// Machines whose clocks are a little behind take new certificates, too.
+/// How far certificates are backdated, so that machines whose clocks are slightly behind also accept them.
 const BACKDATED: Duration = Duration::hours(1);
 
-/// See the module.
+/// The output directory of `sojourn prepare`, which contains the CA and the files for each node and client.
 pub(super) struct Folder {
     dir: PathBuf,
 }
@@ -32,7 +33,7 @@ impl Folder {
         Self { dir: dir.to_owned() }
     }
 
-    /// The cluster that was prepared here before.
+    /// Reads `cluster.toml` from an earlier run. Returns `None` if the file does not exist.
     pub(super) fn cluster(&self) -> Result<Option<Cluster>, CliError> {
         let path = self.dir.join("cluster.toml");
         let text = match fs::read_to_string(&path) {
@@ -44,7 +45,8 @@ impl Folder {
         cluster.map(Some).map_err(|error| CliError::Failed(format!("{}: {error}", path.display())))
     }
 
-    /// Writes what new nodes need; with `--renew` the certificates of all.
+    /// Writes the files for the `added` nodes, and any missing client certificates. With `--renew`, also
+    /// reissues the certificates of all existing nodes and clients.
     pub(super) fn write(
         &self,
         cluster: &Cluster,
@@ -63,6 +65,8 @@ impl Folder {
                 authority.node(&cluster.cluster_id, &node.region, &node.name, &[node.host()], validity)?;
             pair.write(&dir.join("tls/node.pem"), &dir.join("tls/node.key"))?;
             write_private(&dir.join("tls/ca.pem"), authority.cert_pem())?;
+            // A renewal replaces only the certificates, so that edits to a node's configuration are
+            // preserved.
             if added.contains(node) {
                 write_private(&dir.join("cluster.key"), &key)?;
                 write_private(&dir.join("console-password"), &password)?;
@@ -79,7 +83,7 @@ impl Folder {
             pair.write(&dir.join("client.pem"), &dir.join("client.key"))?;
             write_private(&dir.join("ca.pem"), authority.cert_pem())?;
         }
-        // Last, so that a run that was ended before is made again whole.
+        // Write `cluster.toml` last, so that repeating an interrupted run writes all of its files again.
         let text = toml::to_string(cluster).map_err(|error| CliError::Failed(error.to_string()))?;
         write_private(&self.dir.join("cluster.toml"), &text)
     }
@@ -108,7 +112,8 @@ fn valid_for(days: u16) -> Result<Validity, CliError> {
     Ok(Validity { from: now - BACKDATED, until: now + Duration::days(days.into()) })
 }
 
-/// The node's user reads it, whoever that is; it has no secrets.
+/// Writes a file with default permissions, so that whichever user runs the node can read it. The file must
+/// not contain secrets.
 fn write_readable(path: &Path, text: &str) -> Result<(), CliError> {
     fs::write(path, text).map_err(|error| CliError::file("cannot write", path, error))
 }
@@ -121,7 +126,7 @@ fn configuration(cluster: &Cluster, node: &Node, args: &PrepareArgs) -> String {
     let (tls, keys) = if args.without_systemd {
         ("/etc/sojourn/tls", "/etc/sojourn")
     } else {
-        // See LoadCredential in the service.
+        // systemd copies the files to this directory; see `LoadCredential` in the unit file.
         ("/run/credentials/sojournd.service", "/run/credentials/sojournd.service")
     };
     format!(

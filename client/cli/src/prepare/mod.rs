@@ -1,4 +1,5 @@
-//! `sojourn prepare`: all files that the machines of a new cluster need.
+//! The `sojourn prepare` command, which generates the configuration, certificates and keys for a self-hosted
+//! cluster.
 
 mod files;
 
@@ -14,25 +15,26 @@ use sojourn_toolkit::output::Output;
 use self::files::Folder;
 use super::args::PrepareArgs;
 
-/// Where nodes listen if nobody says otherwise.
+/// The port that a node listens on if its address does not include one.
 const PORT: u16 = 7001;
 
-/// Nodes that others join through. The founder waits for word of more than half of the others.
+/// The maximum number of seeds in a generated configuration. The bootstrap node waits until more than half of
+/// its other seeds respond.
 const SEEDS_MAX: usize = 5;
 
-/// A cluster as it was prepared.
+/// The ID and nodes of a prepared cluster, as stored in `cluster.toml`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Cluster {
     cluster_id: String,
     nodes: Vec<Node>,
 }
 
-/// One of its nodes.
+/// The name, region and address of one node in a prepared cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Node {
     name: String,
     region: String,
-    /// `host:port` where others reach it.
+    /// The `host:port` at which peers and clients reach the node.
     address: String,
 }
 
@@ -57,7 +59,8 @@ impl Node {
 }
 
 impl Cluster {
-    /// The first node of each region, and then others: of these a node that joins needs one.
+    /// Returns up to `SEEDS_MAX` seed addresses, starting with the first node of each region. A joining node
+    /// needs to reach only one of them.
     fn seeds(&self) -> Vec<&str> {
         let is_first = |at: usize| self.nodes[..at].iter().all(|node| node.region != self.nodes[at].region);
         let (first, others): (Vec<usize>, Vec<usize>) = (0..self.nodes.len()).partition(|at| is_first(*at));
@@ -75,7 +78,7 @@ impl Cluster {
     }
 }
 
-/// Writes the files, and says what to do with them.
+/// Generates the cluster's files, and prints instructions for installing them.
 pub(crate) fn run(args: &PrepareArgs, output: &Output) -> Result<(), CliError> {
     check_address(&args.operations_listen).map_err(|allowed| {
         CliError::Usage(format!("invalid --operations-listen address; allowed: {allowed}"))
@@ -121,10 +124,11 @@ pub(crate) fn run(args: &PrepareArgs, output: &Output) -> Result<(), CliError> {
     Ok(())
 }
 
-/// After the folder.
+/// Derives the cluster ID from the name of the output directory, creating the directory if necessary.
 fn cluster_id(args: &PrepareArgs) -> Result<String, CliError> {
     fs::create_dir_all(&args.dir)
         .map_err(|error| CliError::file("cannot create directory", &args.dir, error))?;
+    // Resolve the path, so that an argument such as `.` yields the directory's real name.
     let dir = args.dir.canonicalize().map_err(|error| CliError::file("cannot open", &args.dir, error))?;
     let name = dir.file_name().and_then(|name| name.to_str()).filter(|name| valid_name(name));
     name.map(str::to_owned).ok_or_else(|| {

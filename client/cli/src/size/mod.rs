@@ -1,4 +1,4 @@
-//! `sojourn size`: how many nodes a load needs.
+//! `sojourn size`: estimates how many nodes a workload needs.
 
 mod plan;
 
@@ -9,13 +9,13 @@ use sojourn_toolkit::output::{Output, Table, human_bytes};
 use self::plan::{Load, Machine, Plan, REPLICAS, plan};
 use super::args::SizeArgs;
 
-/// Sessions are read once in so many seconds, where nobody says how often.
+/// Without `--reads`, each session is assumed to be read once in this many seconds.
 const SECONDS_PER_READ: u64 = 10;
 
-/// Reads for each write, where nobody says how many.
+/// Without `--writes`, one write is assumed for this many reads.
 const READS_PER_WRITE: u64 = 10;
 
-/// Prints what each region needs.
+/// Prints the estimated number of nodes and their resource usage per region.
 pub(crate) fn run(args: &SizeArgs, output: &Output) -> Result<(), CliError> {
     let regions = u64::from(args.regions);
     let reads = args.reads.unwrap_or((args.sessions / regions).div_ceil(SECONDS_PER_READ));

@@ -1,73 +1,78 @@
-//! PURE. Estimates resources from measured unit costs, which docs/deploy/sizing.md also lists.
+//! Estimates resources from measured unit costs, which docs/deploy/sizing.md also lists. This module is pure:
+//! it uses no clock, randomness or I/O.
 
-/// Replicas of a partition in a region, by default.
+/// The default number of replicas of each partition in a region.
 pub(super) const REPLICAS: u64 = 3;
 
-/// CPU time of a node for a read.
+/// The CPU time that a node spends on one read, in microseconds.
 const READ_US: f64 = 10.5;
 
-/// CPU time of the node that takes a write.
+/// The CPU time of one write on the node that accepts it, in microseconds.
 const WRITE_US: f64 = 13.1;
 
-/// CPU time of each other replica that applies it.
+/// The CPU time of applying one replicated write on each other replica, in microseconds.
 const APPLY_US: f64 = 17.2;
 
-/// The cache entries of a logged-in session and its user, less the session's names and values.
+/// The cache memory used by a logged-in session and its principal record, excluding attribute names and
+/// values.
 const SESSION_MEMORY_BYTES: u64 = 394;
 
-/// What it takes on the disk beyond them.
+/// The disk space used by a session, excluding attribute names and values.
 const SESSION_DISK_BYTES: u64 = 823;
 
-/// What a write that is sent alone takes on the way to another region beyond what it changes.
+/// The bytes that an unbatched write sends to each other region, excluding the changed data.
 const WRITE_WAN_BYTES: u64 = 106;
 
-/// A node can be busy by so much when another one of its region is lost.
+/// The highest acceptable CPU utilization of a node while another node in its region is down.
 const CPU_MAX: f64 = 0.6;
 
-/// Memory of a node that is not for sessions; of the rest half is.
+/// The memory that a node needs for purposes other than sessions. Half of the remaining memory is available
+/// for the cache.
 const BESIDE_RECORDS_BYTES: u64 = 256 << 20;
 
-/// A compaction copies the data before it gives the old copy's space back.
+/// The number of copies of the data that must fit on disk. Compaction writes a new copy before it frees the
+/// old one.
 const DISK_COPIES: u64 = 2;
 
-/// The replication log, by default.
+/// The default size of the replication log on disk.
 const LOG_BYTES: u64 = 256 << 20;
 
-/// Nodes of one region.
+/// The largest number of nodes per region that an estimate considers.
 const NODES_MAX: u64 = 1_000;
 
-/// What a cluster is to carry.
+/// The data volume and request rates that a cluster must handle.
 pub(super) struct Load {
     pub(super) sessions: u64,
     pub(super) session_bytes: u64,
-    /// A second, in each region.
+    /// Reads per second in each region.
     pub(super) reads: u64,
-    /// A second, in each region.
+    /// Writes per second in each region.
     pub(super) writes: u64,
     pub(super) write_bytes: u64,
     pub(super) regions: u64,
 }
 
-/// One node's.
+/// The hardware of one node.
 pub(super) struct Machine {
     pub(super) cores: u64,
     pub(super) memory_bytes: u64,
 }
 
-/// What each region needs.
+/// The estimated number of nodes and resource usage for each region.
 #[derive(Debug, PartialEq)]
 pub(super) struct Plan {
     pub(super) nodes: u64,
-    /// The busy part of a node's cores while another one is lost.
+    /// The CPU utilization of each node while one node of the region is down, as a fraction of its cores.
     pub(super) cpu: f64,
-    /// Memory of each node for sessions.
+    /// The cache memory that each node needs for sessions, in bytes.
     pub(super) record_bytes: u64,
     pub(super) disk_bytes: u64,
-    /// A second, to all other regions.
+    /// The traffic from one region to all other regions combined, in bytes per second.
     pub(super) wan_bytes: u64,
 }
 
-/// The fewest nodes that carry a load; none if there are too many.
+/// Returns the estimate with the fewest nodes that can handle the workload, or `None` if it needs more than
+/// `NODES_MAX` per region.
 pub(super) fn plan(load: &Load, machine: &Machine) -> Option<Plan> {
     let record_bytes_max = machine.memory_bytes.saturating_sub(BESIDE_RECORDS_BYTES) / 2;
     let fits = |plan: &Plan| plan.cpu <= CPU_MAX && plan.record_bytes <= record_bytes_max;
@@ -75,7 +80,8 @@ pub(super) fn plan(load: &Load, machine: &Machine) -> Option<Plan> {
 }
 
 fn with(nodes: u64, load: &Load, machine: &Machine) -> Plan {
-    // Each replica but the one that takes a write applies it, and so do all replicas in the other regions.
+    // All regions have the same write rate, so a region's replicas apply every region's writes. Subtract the
+    // replica that accepts each local write, which `WRITE_CPU_US` covers.
     let applied = load.writes as f64 * (load.regions * REPLICAS - 1) as f64;
     let cpu_us = load.reads as f64 * READ_US + load.writes as f64 * WRITE_US + applied * APPLY_US;
     let held = |bytes: u64| {

@@ -1,4 +1,5 @@
-//! PURE. Rates and latencies, from what nodes count since they started.
+//! Computes request rates and latencies from the nodes' cumulative counters. This module is pure: it uses no
+//! clock, randomness or I/O.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,42 +8,42 @@ use sojourn_client::cluster_types::{CallDurations, GetStatusResponse};
 use sojourn_toolkit::cluster::NodeView;
 use tokio::time::Instant;
 
-/// Rates are those between the newest sample and the oldest of so many.
+/// The number of samples to keep. Rates are computed between the oldest and the newest sample.
 const SAMPLES_MAX: usize = 6;
 
-/// What reads sessions, as nodes name their methods.
+/// The method names that count as reads in a node's request statistics.
 const READS: [&str; 2] = ["get", "batch_get"];
 
-/// What all nodes said at one moment.
+/// The status of all nodes at one point in time.
 #[derive(Clone)]
 pub(super) struct Sample {
     pub(super) at: Instant,
     pub(super) views: Vec<NodeView>,
 }
 
-/// The newest samples.
+/// A sliding window of the most recent cluster samples.
 #[derive(Default)]
 pub(super) struct History {
     samples: VecDeque<Sample>,
 }
 
-/// What a node, or the cluster, had to do a second.
+/// The recent request rates, traffic and CPU usage of a node or of the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Load {
     pub(super) reads: Calls,
     pub(super) writes: Calls,
-    /// Calls that failed, a second.
+    /// Failed requests per second.
     pub(super) errors: f64,
-    /// Bytes to other regions, a second.
+    /// Bytes sent to other regions per second.
     pub(super) wan_bytes: f64,
-    /// The busy part of the cores that it may use.
+    /// The CPU utilization, as a fraction of the cores available to the node.
     pub(super) cpu: f64,
 }
 
-/// Calls of one kind.
+/// The rate and latency histogram of one kind of request, such as reads.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Calls {
-    /// How many a second.
+    /// Requests per second.
     pub(super) rate: f64,
     counts: Vec<u64>,
     bounds_us: Vec<u64>,
@@ -58,7 +59,8 @@ impl Calls {
         }
     }
 
-    /// The time within which 99 of 100 calls were answered, as far as the buckets tell it.
+    /// Returns the upper bound of the bucket that contains the 99th percentile latency, or `None` if there
+    /// were no requests.
     pub(super) fn percentile_99(&self) -> Option<Duration> {
         let total: u64 = self.counts.iter().sum();
         let mut left = total - total / 100;
@@ -66,14 +68,14 @@ impl Calls {
             left = left.saturating_sub(*count);
             left == 0
         })?;
-        // The last bucket has no bound; it is told by the one before.
+        // The last bucket has no upper bound, so use the bound of the previous bucket.
         let bound = self.bounds_us.get(at).or(self.bounds_us.last()).filter(|_| total > 0)?;
         Some(Duration::from_micros(*bound))
     }
 }
 
 impl Load {
-    /// Of several nodes together; of CPUs the busiest one.
+    /// Adds another node's rates to these rates. The CPU utilization becomes the higher of the two values.
     pub(super) fn add(&mut self, other: &Self) {
         self.reads.add(&other.reads);
         self.writes.add(&other.writes);
@@ -121,13 +123,15 @@ impl History {
         self.samples.back()
     }
 
-    /// The load of a node in the last seconds; none if it does not answer, or has just started.
+    /// Returns a node's load over the sample window, or `None` if the node did not respond or has only one
+    /// sample since it started.
     pub(super) fn load(&self, node: &str) -> Option<Load> {
         let of = |sample: &Sample| {
             let view = sample.views.iter().find(|view| view.node.name == node)?;
             Some((sample.at, view.status.as_ref().ok()?.clone()))
         };
         let (at, after) = of(self.samples.back()?)?;
+        // A restart resets the node's counters, so skip samples with a higher uptime than the newest one.
         let before =
             self.samples.iter().filter_map(of).find(|(_, before)| before.uptime_ms <= after.uptime_ms);
         let (since, before) = before.filter(|(since, _)| *since < at)?;
@@ -142,7 +146,8 @@ pub(super) mod tests {
 
     use super::*;
 
-    /// A node that has been up for some seconds and answers 10 reads and 1 failed write in each.
+    /// Builds the view of a node that has been up for `seconds`, and has served 10 reads and 1 failed write
+    /// per second.
     pub(in crate::top) fn view(name: &str, seconds: u64) -> NodeView {
         let calls = |method: &str, succeeded, counts| CallDurations {
             method: method.into(),

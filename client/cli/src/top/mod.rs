@@ -1,4 +1,4 @@
-//! `sojourn top`: the cluster as it is now, in a terminal.
+//! `sojourn top`: a live terminal dashboard of the cluster's nodes.
 
 mod load;
 mod screen;
@@ -16,28 +16,28 @@ use tokio::sync::watch;
 
 use self::load::{History, Sample};
 
-/// Time between two looks at the nodes.
+/// The time between two polls of the nodes' status.
 const REFRESH: Duration = Duration::from_secs(1);
 
-/// How long a node may take to answer.
+/// The timeout of each status request.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How soon a key, or new figures, are seen.
+/// The longest wait for a key press before the screen is redrawn.
 const FRAME: Duration = Duration::from_millis(100);
 
-/// Shows the nodes until `q` is pressed.
+/// Shows the dashboard until the user presses `q`, Esc or Ctrl-C.
 pub(crate) async fn run(place: &Place, output: &Output) -> Result<(), CliError> {
     if !output.is_interactive() {
         let why = "`top` needs a terminal; use `sojourn status --json` in scripts";
         return Err(CliError::Usage(why.to_owned()));
     }
-    // What is wrong with the arguments is told before the screen is taken over.
+    // Poll once before taking over the terminal, so that argument and connection errors are printed normally.
     let views = views_of(place, TIMEOUT, false).await?;
     let (sender, samples) = watch::channel(Sample { at: host::now(), views });
     let asking = async {
         loop {
             tokio::time::sleep(REFRESH).await;
-            // A cluster that does not answer for a while stays on the screen as it was, and is told to be silent.
+            // If a poll fails, the last sample stays on the screen and is eventually marked as stale.
             if let Ok(views) = views_of(place, TIMEOUT, false).await {
                 sender.send_replace(Sample { at: host::now(), views });
             }
@@ -55,7 +55,8 @@ pub(crate) async fn run(place: &Place, output: &Output) -> Result<(), CliError> 
     outcome.map_err(|error| CliError::io("cannot draw to the terminal", error))
 }
 
-/// Reading keys blocks, so this has a thread of its own.
+/// Draws the dashboard and handles key presses until the user quits. It runs on a blocking thread, because
+/// reading keys blocks.
 fn show(terminal: &mut DefaultTerminal, mut samples: watch::Receiver<Sample>) -> std::io::Result<()> {
     let (mut history, mut table) = (History::default(), TableState::default().with_selected(0));
     history.add(samples.borrow_and_update().clone());
@@ -74,7 +75,7 @@ fn show(terminal: &mut DefaultTerminal, mut samples: watch::Receiver<Sample>) ->
                 _ => {}
             }
         }
-        // An error says that nobody asks any more; the keys still work.
+        // An error means that polling has stopped. Keep handling keys regardless.
         if samples.has_changed().unwrap_or_default() {
             history.add(samples.borrow_and_update().clone());
         }

@@ -1,4 +1,4 @@
-//! What `sojourn top` draws.
+//! Renders the `sojourn top` dashboard.
 
 use std::collections::BTreeSet;
 
@@ -17,19 +17,19 @@ use super::load::{Calls, History, Load, Sample};
 use crate::doctor::examine;
 use crate::times::duration;
 
-/// Figures that are older are told to be.
+/// The data is marked as stale after this many refresh intervals without a new sample.
 const SILENT_REFRESHES: u32 = 5;
 
 const COLUMNS: [&str; 11] =
     ["NODE", "STATE", "SESSIONS", "READS/S", "P99", "WRITES/S", "P99", "CPU", "MEMORY", "DISK", "LAG"];
 
-/// Room for the usual values, so that the columns do not jump between refreshes.
+/// Minimum column widths that fit typical values, so that the columns do not jump between refreshes.
 const MIN_WIDTHS: [usize; COLUMNS.len()] = [0, 0, 0, 0, 6, 0, 6, 4, 9, 9, 6];
 
 /// A narrow terminal omits these columns, in this order, instead of truncating all of them.
 const OPTIONAL_COLUMNS: [&str; 3] = ["DISK", "MEMORY", "SESSIONS"];
 
-/// Draws the newest figures.
+/// Draws the cluster summary, node table and health findings for the latest sample.
 pub(super) fn draw(frame: &mut Frame, history: &History, now: Instant, table: &mut TableState) {
     let Some(sample) = history.last() else { return };
     let findings = findings(sample, frame.area().width);
@@ -129,7 +129,7 @@ fn within(calls: &Calls) -> String {
     if time_us < 1_000 { format!("{time_us} µs") } else { format!("{} ms", time_us / 1_000) }
 }
 
-/// What `doctor` would report, wrapped to the terminal's width.
+/// Returns the problems that `sojourn doctor` would report, wrapped to the terminal's width.
 fn findings(sample: &Sample, width: u16) -> Vec<Line<'static>> {
     let mut lines = Vec::new();
     for finding in examine(&sample.views, host::unix_ms()) {

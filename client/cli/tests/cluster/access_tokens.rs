@@ -1,4 +1,4 @@
-//! Access tokens between regions: made, checked without a node, and of no use after a logout.
+//! Tests that access tokens can be verified locally in any region, and become invalid after a logout.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -45,13 +45,14 @@ async fn a_token_of_one_region_is_good_in_another_until_its_session_ends() {
     eventually("the logout is known", || async { verifier.verify(&token) == Err(TokenRefused::Ended) }).await;
     assert!(!introspect(&token).await);
 
-    // The whole principal, and a login after that.
+    // A global logout also invalidates tokens, but not those of a later login.
     let session = eu.create("shop").changes(auth()).await.unwrap();
     let token = eu.access_token("shop", &session.id, "orders").await.unwrap().token;
     assert!(verifier.verify(&token).is_ok());
     eu.end_all_sessions("shop", "ada").await.unwrap();
     eventually("the logout is known", || async { verifier.verify(&token) == Err(TokenRefused::Ended) }).await;
-    // Tokens tell times in seconds: one of the same second is taken for an older one.
+    // Token times have a resolution of one second, so a token from the same second as the logout counts as
+    // older.
     eventually("a later login is good", || async {
         let session = eu.create("shop").changes(auth()).await.unwrap();
         let token = eu.access_token("shop", &session.id, "orders").await.unwrap().token;

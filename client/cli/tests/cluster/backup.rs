@@ -1,4 +1,4 @@
-//! `sojourn backup` and `sojourn restore`.
+//! Tests the `sojourn backup` and `sojourn restore` commands.
 
 use std::path::PathBuf;
 
@@ -8,6 +8,7 @@ use sojourn_client::{Auth, Changes, Client, Created};
 use crate::export::folder_with_the_key_of;
 use crate::harness::Cluster;
 
+/// A temporary directory that contains a backup key and the backups that are encrypted with it.
 struct Backups(tempfile::TempDir);
 
 impl Backups {
@@ -73,7 +74,8 @@ async fn no_order_of_backups_revives_a_session_that_one_of_them_knows_as_ended()
     for order in [vec![&first, &second], vec![&second, &first], vec![&backups.path("all")]] {
         let new = Cluster::up_in(folder_with_the_key_of(&old), "eu", 1);
         let client = new.client("eu").await;
-        // The imported record of this principal now conflicts, so its logout must come with the tombstones.
+        // This login conflicts with the principal's record in the backup, so the tombstones must carry its
+        // global logout.
         log_in(&client, "shop", "everywhere").await;
         for path in order {
             assert_eq!(backups.json(&new, &["restore", path])["refused"], 0);

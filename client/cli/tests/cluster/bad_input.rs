@@ -1,4 +1,4 @@
-//! Requests that make no sense: a clear error each, and nothing changed.
+//! Tests that invalid requests fail with a clear error and change nothing.
 
 use sojourn_client::{Changes, Error};
 use sojourn_proto::session::v1 as pb;

@@ -1,4 +1,4 @@
-//! The read cache of a client, and the change feed that it follows.
+//! Tests that the change feed invalidates the client's read cache.
 
 use std::future::Future;
 use std::time::{Duration, Instant};
@@ -7,10 +7,10 @@ use sojourn_client::{Auth, Changes, Client, Error, ReadCacheConfig};
 
 use crate::harness::{Cluster, eventually};
 
-/// What is not told stays for so long.
+/// How long a cache entry is served unless the change feed invalidates it.
 const AGE_MS: u32 = 60_000;
 
-/// Waits for something that the feed tells, which must come long before the age tells it.
+/// Waits for `condition`, and asserts that it became true too early for cache expiry to be the cause.
 async fn is_told<F: Future<Output = bool>>(what: &str, holds: impl FnMut() -> F) {
     let began = Instant::now();
     eventually(what, holds).await;

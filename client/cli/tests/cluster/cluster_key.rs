@@ -1,10 +1,10 @@
-//! All nodes of a cluster have one cluster key.
+//! Tests that a node cannot join a cluster with the wrong cluster key.
 
 use crate::harness::Cluster;
 use crate::identities::{node_config, said, wait_for_end};
 use crate::newcomer::certificates;
 
-/// What the nodes of `sojourn up` have logged.
+/// Returns the concatenated logs of all nodes that `sojourn up` started.
 fn logs(cluster: &Cluster) -> String {
     let files = std::fs::read_dir(cluster.data.path().join("logs")).unwrap();
     files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap()).collect()

@@ -1,4 +1,4 @@
-//! What the command line answers, to people and to programs.
+//! Tests the CLI's exit codes, and its human-readable and JSON output.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -37,7 +37,7 @@ async fn the_examples_of_the_help_work_in_order() {
     }
 }
 
-/// The codes in the help.
+/// Returns the exit codes that the help text lists.
 fn codes() -> BTreeSet<i32> {
     let table = help().split("Exit codes: ").nth(1).unwrap().split('.').next().unwrap().to_owned();
     table.split_whitespace().filter_map(|word| word.parse().ok()).collect()

@@ -1,4 +1,4 @@
-//! Compare and set: what it promises at one replica, and what it does not between two.
+//! Tests that compare-and-set is atomic on one replica, but not across replicas.
 
 use sojourn_client::{Changes, Client, Error, SessionId};
 
@@ -11,7 +11,7 @@ async fn tickets(client: &Client, id: &SessionId) -> usize {
     client.get("shop", id).await.unwrap().session.text("tickets").unwrap().parse().unwrap()
 }
 
-/// Takes one ticket, whoever else does at the same time.
+/// Decrements the ticket count with compare-and-set, and retries on conflict.
 async fn take(client: &Client, id: &SessionId) {
     loop {
         let held = tickets(client, id).await;

@@ -1,4 +1,4 @@
-//! The command line with clusters of other machines.
+//! Tests how the CLI selects a remote cluster through flags, contexts and environment variables.
 
 use std::path::Path;
 use std::process::{Command, Output};
@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use crate::harness::Cluster;
 
-/// Runs the command line as a user of another machine, who has a folder of their own and nothing in it.
+/// Runs the CLI with `home` as its working and configuration directory, so that it finds no local cluster.
 fn run(home: &Path, arguments: &[&str], variables: &[(&str, &str)]) -> Output {
     Command::new(env!("CARGO_BIN_EXE_sojourn"))
         .args(arguments)

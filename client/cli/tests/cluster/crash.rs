@@ -1,5 +1,6 @@
-//! What a cluster does when nodes are killed. What a killed node keeps is tested
-//! beside it, in `node/tests/node/kill`.
+//! Tests how a cluster behaves when nodes are killed.
+//!
+//! `node/tests/node/kill` tests which data a killed node retains.
 
 use sojourn_client::{Changes, Durability};
 
@@ -32,7 +33,7 @@ async fn sessions_go_on_without_a_raft_leader() {
     let voters =
         || async { client.members().await.unwrap().members.iter().filter(|member| member.voter).count() };
     eventually("all three vote", || async { voters().await == 3 }).await;
-    // The first node founded the cluster and leads it.
+    // The first node bootstrapped the cluster and is its Raft leader.
     let address = cluster.addresses("ap")[0].clone();
     let created = client.create("shop").await.unwrap();
     for node in ["eu-1", "us-1"] {

@@ -1,4 +1,4 @@
-//! What `doctor` and `status` report during an incident.
+//! Tests what `sojourn doctor` and `sojourn status` report during an incident.
 
 use crate::harness::{Cluster, eventually};
 

@@ -1,5 +1,6 @@
-//! Every operation with every kind of bad input: the right code, details that a program
-//! can act on, and nothing changed.
+//! Sends every kind of invalid input to every operation.
+//!
+//! Each request must fail with the right status code and machine-readable details, and must change nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -23,10 +24,10 @@ use tonic_types::StatusExt;
 use crate::harness::{Cluster, PATIENCE, eventually};
 use crate::raw;
 
-/// What a program learns of a refusal: the reason and the facts.
+/// The machine-readable part of an error: its reason and metadata.
 type Refused = (String, BTreeMap<String, String>);
 
-/// One session as a caller names it.
+/// The namespace, session ID and causal token from which a test builds its requests.
 #[derive(Clone)]
 struct Named {
     namespace: String,
@@ -85,7 +86,7 @@ fn changes(name: &str, text: &str) -> pb::Changes {
     pb::Changes { set_attributes: [(name.into(), value)].into(), ..Default::default() }
 }
 
-/// The services of one node.
+/// The gRPC clients for the services of one node.
 #[derive(Clone)]
 struct Api {
     sessions: SessionServiceClient<Channel>,
@@ -95,7 +96,7 @@ struct Api {
     export: ExportServiceClient<Channel>,
 }
 
-/// The operations on one session.
+/// An API operation that targets a single session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Operation {
     Get,
@@ -132,12 +133,14 @@ impl Operation {
         Self::PipelinedRevoke,
     ];
 
-    /// A repeated revocation is none, and what is over can still be explained; to watch
-    /// what may come later needs no session.
+    /// Returns whether the operation succeeds on an expired session.
+    ///
+    /// `Explain` also describes sessions that have ended, and `Watch` does not need the session to exist.
     fn takes_what_is_over(self) -> bool {
         matches!(self, Self::Explain | Self::Watch)
     }
 
+    /// Returns whether the operation succeeds on a revoked session. Revoking a session again is a no-op.
     fn takes_what_is_revoked(self) -> bool {
         self.takes_what_is_over() || matches!(self, Self::Revoke | Self::PipelinedRevoke)
     }
@@ -196,7 +199,7 @@ impl Api {
     }
 }
 
-/// What a batch says of the only session that it asks for.
+/// Returns the outcome of a batch read that requested a single session.
 fn only(mut answer: pb::BatchGetResponse) -> Result<(), Refused> {
     match answer.results.remove(0).outcome.unwrap() {
         pb::batch_get_result::Outcome::Found(_) => Ok(()),
@@ -208,7 +211,7 @@ fn done<T>(answer: Result<T, Status>) -> Result<(), Refused> {
     answer.map(drop).map_err(refused)
 }
 
-/// Every refusal has a reason, and its code is the one that belongs to the reason.
+/// Extracts the reason and metadata from a gRPC error, and asserts that its status code matches the reason.
 fn refused(status: Status) -> Refused {
     let info = status.get_details_error_info().unwrap_or_else(|| panic!("no details: {status}"));
     assert!(!status.message().is_empty() && info.domain == "sojourn", "{status}");
@@ -228,7 +231,7 @@ fn carried(error: pb::Error) -> Refused {
     (error.reason, error.metadata.into_iter().collect())
 }
 
-/// Everything that a feed tells until the write of an attribute.
+/// Collects change feed events until one of them reports a write to `attribute`.
 async fn told_until(watch: &mut Watch, attribute: &str) -> Vec<WatchEvent> {
     let mut told: Vec<WatchEvent> = Vec::new();
     let is_last = |event: &WatchEvent| match &event.kind {
@@ -248,7 +251,9 @@ async fn make(client: &Client, principal: &str) -> SessionId {
     client.create("shop").changes(Changes::new().auth(Auth::new(principal))).await.unwrap().id
 }
 
-/// Sessions that are over in each way, once they are.
+/// Creates an expired, a revoked, a globally logged-out and a rotated session.
+///
+/// Returns a description, the invalid session ID and the expected error reason for each.
 async fn over(client: &Client) -> Vec<(&'static str, SessionId, &'static str)> {
     let expired = client.create("shop").idle_timeout_ms(1_000).await.unwrap().id;
     let revoked = make(client, "bob").await;
@@ -325,13 +330,13 @@ async fn every_operation_refuses_every_kind_of_bad_session_and_changes_nothing()
     for ((watch, namespace), id) in watches.iter_mut().zip(["shop", "bank"]).zip([&live, &in_bank]) {
         client.update(namespace, id, Changes::new().set("last", "1")).await.unwrap();
         let told = told_until(watch, "last").await;
-        // That an old id was used, and that a session's time was over, is told and is no change.
+        // The feed also reports replays of old IDs and expiries, but those events are not changes.
         let is_change =
             |event: &&WatchEvent| !matches!(event.kind, WatchKind::Replayed | WatchKind::Expired { .. });
         let changes = told.iter().filter(is_change);
         let of_others: BTreeSet<_> =
             changes.map(|event| event.key).filter(|key| *key != before.feed_key).collect();
-        // A session that was logged out everywhere can still be revoked by itself.
+        // A session that a global logout has ended can still be revoked individually.
         assert!(told.iter().filter(|event| event.key == before.feed_key).count() <= 1, "{told:?}");
         assert!(of_others.len() <= 1, "{told:?}");
     }
@@ -349,7 +354,8 @@ async fn every_operation_takes_a_session_that_another_region_made_a_moment_ago()
         let by_new_id = api.call(operation, &Named::new("shop", rotated.reveal())).await;
         assert_eq!(by_new_id, Ok(()), "{operation:?} by a new id");
     }
-    // Where a principal's call names a session: to spare it, and to end it alone.
+    // Operations on a principal can also name a session: to exempt it from a global logout, or to revoke only
+    // it.
     let made = make(&client, "bob").await;
     let keep = directory_pb::EndAllSessionsRequest {
         namespace: "shop".into(),

@@ -1,4 +1,4 @@
-//! Copies of a namespace, taken out of a cluster and into one.
+//! Tests exporting a namespace and importing it into the same cluster or a new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -50,7 +50,8 @@ async fn visits(client: &Client, session: &Created) -> Option<i64> {
     Some(client.get("shop", &session.id).await.ok()?.session.counter("visits"))
 }
 
-/// A folder with the cluster key of another cluster.
+/// Creates a data directory with the cluster key and certificates of `cluster`, for a new cluster to import
+/// its exports.
 pub(crate) fn folder_with_the_key_of(cluster: &Cluster) -> tempfile::TempDir {
     let folder = tempfile::tempdir().unwrap();
     copy(&cluster.tls_dir(), &folder.path().join("tls"));
@@ -85,7 +86,7 @@ async fn a_namespace_goes_into_a_new_cluster_and_lives_on_in_every_region() {
     us.create("other").await.unwrap();
     let ended = make(&eu, 99).await;
     eu.revoke("shop", &ended.id, "logout").await.unwrap();
-    // Another region writes while this one is exported.
+    // Another region keeps writing while the export runs.
     us.update("shop", &sessions[0].id, Changes::new().add("visits", 1)).await.unwrap();
     eventually("eu has all", || async { visits(&eu, &sessions[0]).await == Some(4) }).await;
     for session in &sessions {
@@ -96,7 +97,7 @@ async fn a_namespace_goes_into_a_new_cluster_and_lives_on_in_every_region() {
             us.update("shop", &session.id, Changes::new().set("later", "x")).await.unwrap();
         }
     });
-    // All that live, the policy, and the principal.
+    // The export contains the 30 live sessions, the policy and the principal.
     assert_eq!(records(&chunks), 32);
 
     let new = Cluster::up_in(folder_with_the_key_of(&old), "eu,us,ap", 1);
@@ -125,7 +126,7 @@ async fn a_namespace_goes_into_a_new_cluster_and_lives_on_in_every_region() {
     }
     eventually("all replicas agree", || async { new.digests_agree() }).await;
 
-    // What is written since stays, whatever is brought again; and so does what is ended.
+    // Importing again does not undo later writes or revocations.
     clients[0]
         .update("shop", &sessions[0].id, Changes::new().set("number", "new").add("visits", 10))
         .await
@@ -173,7 +174,7 @@ async fn into_the_same_cluster_nothing_is_lost_and_a_logout_since_holds() {
         change(&mut chunk);
         chunk
     };
-    // The state is sound: nothing but the tag tells that no node has handed it out.
+    // The record itself is valid. Only its authentication tag shows that no node exported it.
     let forged = changed(&|chunk| chunk.records[0].tag = Bytes::from_static(&[0; 32]));
     assert_eq!(us.import("shop", forged).await.unwrap().refused, 1, "nobody but a node can make a state");
     assert_eq!(us.import("bank", changed(&|_| ())).await.unwrap().refused, 1, "of another namespace");
@@ -214,7 +215,7 @@ async fn the_command_line_exports_and_imports_a_sealed_file() {
     assert!(import(&key, &key).contains("not a Sojourn export file"));
 }
 
-/// Sessions in the namespace that is copied while nodes die.
+/// The number of sessions that are exported and imported while nodes are killed.
 const MANY: usize = 1_500;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -239,7 +240,7 @@ async fn an_export_and_an_import_go_on_while_nodes_are_killed() {
     let keys: BTreeSet<&[u8]> =
         chunks.iter().flat_map(|chunk| &chunk.records).map(|record| &record.key[..]).collect();
     assert_eq!((keys.len() as u64, export.progress()), (records(&chunks), (257, 257)), "nothing comes twice");
-    // On a busy machine a creation is sent again, which makes another session.
+    // On a busy machine the client may retry a create request, which creates an extra session.
     assert!(keys.len() >= MANY, "{} of {MANY}", keys.len());
 
     let new = Cluster::up_in(folder_with_the_key_of(&old), "eu,us", 2);

@@ -1,4 +1,4 @@
-//! Following sessions through real processes.
+//! Tests the change feed, archives and explanations against real node processes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
@@ -16,12 +16,13 @@ use tonic_types::StatusExt;
 use crate::harness::{Cluster, PATIENCE, eventually};
 use crate::newcomer::{self, Newcomer};
 
-/// Reads a feed until something holds of all that it told.
+/// Appends events from `watch` to `received` until `condition` is true for them. Panics on timeout.
 async fn read_until(watch: &mut Watch, told: &mut Vec<WatchEvent>, holds: impl Fn(&[WatchEvent]) -> bool) {
     let reading = async {
         while !holds(told) {
             let events = watch.next().await.expect("the feed ended").unwrap();
-            // On a slow machine a node may be down for longer than it can vouch for expiries.
+            // Ignore `Missed` events that concern only expiries. On a slow machine, a node may be down long
+            // enough to miss some.
             let is_wanted = |it: &WatchEvent| !matches!(it.kind, WatchKind::Missed { changes: false, .. });
             told.extend(events.into_iter().filter(is_wanted));
         }
@@ -30,7 +31,7 @@ async fn read_until(watch: &mut Watch, told: &mut Vec<WatchEvent>, holds: impl F
     assert!(in_time.is_ok(), "told in time: {told:?}");
 }
 
-/// What was told of each session, in short words.
+/// Returns a short description of each event, grouped by session key.
 fn words(told: &[WatchEvent]) -> BTreeMap<[u8; 16], Vec<String>> {
     let mut words: BTreeMap<_, Vec<String>> = BTreeMap::new();
     for event in told {
@@ -50,7 +51,7 @@ fn words(told: &[WatchEvent]) -> BTreeMap<[u8; 16], Vec<String>> {
     words
 }
 
-/// On every replica, so that a feed that begins later, at whichever, does not tell of it.
+/// Creates a session on all replicas, so that no watch that starts later reports its creation.
 async fn make(client: &Client, changes: Changes) -> SessionId {
     client.create("shop").changes(changes).consistency(Consistency::All).await.unwrap().id
 }
@@ -145,7 +146,8 @@ async fn what_happens_in_one_region_is_told_in_each() {
     assert!(tokio::time::timeout(PATIENCE, stream.next()).await.unwrap().is_some());
 }
 
-/// What was told of logouts everywhere, and of the sessions that are named.
+/// Waits for `count` revocation or global logout events, and returns a description of each, prefixed with its
+/// principal.
 async fn told_of(watch: &mut Watch, count: usize) -> Vec<String> {
     let (mut told, mut ends) = (Vec::new(), Vec::new());
     let is_end =
@@ -193,7 +195,7 @@ async fn ends_through_a_principal_are_told_in_each_region_from_any_cursor() {
     let mut again = us.watch("shop").from_cursor(cursor).await.unwrap();
     assert_eq!(told_of(&mut again, 2).await, rest, "after a restart, from the cursor");
 
-    // The kept session hears nothing of the logout that spared it.
+    // A watch on the exempted session does not report the global logout that exempted it.
     let (gone, stays) =
         if kept == &one { (&mut of_the_other, &mut of_one) } else { (&mut of_one, &mut of_the_other) };
     assert_eq!(told_of(gone, 2).await, ["ada revoked stolen", "ada logged out but 1"]);
@@ -233,7 +235,7 @@ async fn a_feed_goes_on_where_it_was_after_a_drop_a_kill_and_a_restart() {
     read_until(&mut watch, &mut told, |told| told.len() >= 8).await;
     assert_eq!(names(&told), expected(1));
 
-    // Dropped, with the cursor kept as bytes; what is written meanwhile is told.
+    // Drop the watch and resume from its serialized cursor. The feed must report the writes in between.
     let kept = watch.cursor().to_bytes();
     drop(watch);
     write(1).await;
@@ -242,7 +244,7 @@ async fn a_feed_goes_on_where_it_was_after_a_drop_a_kill_and_a_restart() {
     read_until(&mut watch, &mut told, |told| told.len() >= 16).await;
     assert_eq!(names(&told), expected(2));
 
-    // Each node is killed under the feed and comes back; the others take over.
+    // Kill and restart each node while the watch is open. The watch must fail over to the other nodes.
     for (round, node) in (2..5).zip(["eu-1", "us-1", "ap-1"]) {
         write_around(&cluster, &client, &ids, node, round).await;
         read_until(&mut watch, &mut told, |told| told.len() >= (round + 1) * 8).await;
@@ -250,7 +252,8 @@ async fn a_feed_goes_on_where_it_was_after_a_drop_a_kill_and_a_restart() {
         eventually("digests agree", || async { cluster.digests_agree() }).await;
     }
 
-    // From the first cursor, by nodes that have all been killed since: the log on disk.
+    // Resume from the first cursor again. Every node has restarted since, so the events come from the log on
+    // disk.
     let cursor = WatchCursor::from_bytes(&kept).unwrap();
     let mut again = client.watch("shop").from_cursor(cursor).await.unwrap();
     let mut told = Vec::new();
@@ -266,12 +269,12 @@ async fn a_feed_goes_on_while_partitions_move_to_a_new_node() {
     newcomer::certificates(&data.path().join("tls"));
     let cluster = Cluster::up_in(data, "eu", 3);
     let client = cluster.client("eu").await;
-    // All at once: each waits for the disks of three nodes.
+    // Create the sessions concurrently, because each one waits for the disks of three nodes.
     let ids = futures::future::join_all((0..64).map(|_| make(&client, Changes::new()))).await;
     let mut watch = client.watch("shop").await.unwrap();
     let _newcomer = Newcomer::start(&cluster, "127.0.0.1:23250");
     let (mut told, mut rounds, mut rounds_after) = (Vec::new(), 0, 0);
-    // Some rounds more once the new node serves.
+    // Keep writing for a few more rounds after the new node starts serving.
     while rounds_after < 4 {
         rounds_after += usize::from(newcomer::serves(&client).await);
         for id in &ids {
@@ -288,7 +291,7 @@ async fn a_feed_goes_on_while_partitions_move_to_a_new_node() {
     }
 }
 
-/// Writes a round while a node is down.
+/// Kills `node`, writes one attribute to each session, and restarts the node.
 async fn write_around(cluster: &Cluster, client: &Client, ids: &[SessionId], node: &str, round: usize) {
     cluster.command(&["node", "kill", node]);
     for (number, id) in ids.iter().enumerate() {
@@ -309,7 +312,7 @@ async fn a_slow_reader_gets_everything_from_the_log() {
     let client = cluster.client("eu").await;
     let id = make(&client, Changes::new()).await;
     let mut watch = client.watch("shop").include_values().await.unwrap();
-    // Far more than windows and buffers between node and client take.
+    // Write far more data than the flow-control windows and buffers between the node and the client can hold.
     let writes = 200;
     for number in 0..writes {
         let changes = Changes::new().set("n", format!("{number:05}{}", "x".repeat(40_000)));
@@ -361,7 +364,7 @@ async fn a_feed_that_makes_no_sense_gets_a_clear_error() {
         assert_eq!(status.get_error_details().error_info().unwrap().reason, reason, "{case}");
     }
 
-    // A cursor of another partition is refused, one of another session's feed is not.
+    // A cursor that belongs to another partition is rejected.
     let first = feeds.watch(shop()).await.unwrap().into_inner().message().await.unwrap().unwrap();
     let moved = first.cursors[0].cursor.clone();
     let partition = first.cursors[1].partition;
@@ -370,7 +373,7 @@ async fn a_feed_that_makes_no_sense_gets_a_clear_error() {
     assert_eq!(status.get_error_details().error_info().unwrap().reason, "MALFORMED_CURSOR");
     assert!(WatchCursor::from_bytes(b"junk").is_err());
 
-    // An id that no session of the namespace has tells nothing, and no error.
+    // Watching an ID that does not exist in the namespace returns neither events nor an error.
     let foreign = client.create("other").await.unwrap().id;
     let mut watch = client.watch("shop").session(&foreign).await.unwrap();
     client.update("other", &foreign, Changes::new().set("a", "b")).await.unwrap();
@@ -429,7 +432,7 @@ async fn what_raced_is_explained_from_any_region() {
     let explained = eu.explain("shop", &created.id).await.unwrap();
     let cart = explained.writes.iter().filter(|write| write.name == "cart");
     let verdicts: Vec<_> = cart.map(|write| (write.region.as_str(), write.verdict())).collect();
-    // Oldest first: the one that it was made with, then those that raced, then the last one.
+    // The writes are listed oldest first: the initial value, the two concurrent writes, and the latest write.
     let (first, raced, last) = (&verdicts[..1], &verdicts[1..3], &verdicts[3..]);
     assert_eq!((first, last), (&[("eu", pb::Verdict::Replaced)][..], &[("eu", pb::Verdict::Holds)][..]));
     assert!(
@@ -486,7 +489,7 @@ async fn the_command_line_watches_archives_and_explains() {
         assert_eq!(first["changed"]["attributes"][0]["value"]["text"], "first");
     });
 
-    // Ended while nobody archives: the next run goes on from its cursor.
+    // Revoke a session while no archiver is running. The next run must resume from its cursor and archive it.
     let id = revoke("second").await;
     assert!(cluster.sojourn(&archiving).status.success());
     let mut names = Vec::new();

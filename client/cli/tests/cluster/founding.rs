@@ -1,4 +1,4 @@
-//! A cluster is founded once.
+//! Tests that a cluster is bootstrapped only once.
 
 use std::io::{BufRead, BufReader};
 use std::time::Instant;
@@ -20,7 +20,8 @@ async fn a_founder_that_lost_its_disk_says_so_and_denies_no_session() {
     cluster.command(&["node", "kill", "eu-1"]);
     std::fs::remove_dir_all(cluster.data.path().join("nodes/eu-1")).unwrap();
 
-    // As people write it for the first node: nobody to ask.
+    // Configure the node as operators typically configure the first one: with `bootstrap = true` and no
+    // seeds.
     let file = cluster.data.path().join("config/eu-1.toml");
     let mut config: toml::Table = toml::from_str(&std::fs::read_to_string(&file).unwrap()).unwrap();
     let node = config["node"].as_table_mut().unwrap();
@@ -74,7 +75,7 @@ fn nodes_that_wait_for_a_bootstrap_name_the_missing_seeds() {
 
     let mut nodes = ["eu-1", "us-1"].map(|name| sojournd(&configure(name)).spawn().unwrap());
     let expected = [format!("check the network: {} (", seeds[2]), format!("unreachable seeds: {}", seeds[2])];
-    // Each log ends when its node gives up, so this cannot wait forever.
+    // Each node eventually gives up and closes its log, so this search cannot block forever.
     let mut logs = nodes.each_mut().map(|node| BufReader::new(node.stderr.take().unwrap()).lines());
     let found: Vec<bool> = logs
         .iter_mut()

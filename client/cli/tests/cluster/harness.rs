@@ -1,4 +1,4 @@
-//! A cluster of its own for each test, started by `sojourn up`.
+//! The test harness, which runs a separate local cluster for each test with `sojourn up`.
 
 use std::future::Future;
 use std::io::Write;
@@ -12,22 +12,27 @@ use tonic::transport::Channel;
 
 use crate::raw;
 
-/// How long anything may take before a test gives up on it.
+/// How long a test waits for a condition before it fails.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Lines of each node's log that a failed test prints.
+/// The number of trailing lines of each node's log that a failed test prints.
 const LOG_LINES: usize = 60;
 
-/// Nodes of one cluster, a port each.
+/// The maximum number of nodes in a test cluster, and thus the number of ports that each cluster reserves.
 const NODES_MAX: u16 = 10;
 
-/// The first port of the next cluster: above those that `sojourn bench` and the like draw for their own
-/// clusters, which tests start at the same time, and below those that the system hands out.
+/// The first port of the next test cluster.
+///
+/// The range lies below the system's ephemeral ports. It lies above the ports that commands such as `sojourn
+/// bench` pick for their own clusters, which other tests start concurrently.
 static BASE_PORT: AtomicU16 = AtomicU16::new(30_100);
 
+/// A local cluster of real node processes, which is stopped when dropped.
 pub(crate) struct Cluster {
     pub(crate) data: tempfile::TempDir,
+    /// The contents of the `cluster.json` file that `sojourn up` writes.
     pub(crate) state: serde_json::Value,
+    /// The `sojourn up` process.
     supervisor: Child,
 }
 
@@ -37,12 +42,12 @@ impl Cluster {
         Self::up_in(tempfile::tempdir().unwrap(), regions, nodes)
     }
 
-    /// The same in a folder that may hold certificates already.
+    /// Starts a cluster in the given data directory, which may already contain certificates.
     pub(crate) fn up_in(data: tempfile::TempDir, regions: &str, nodes: u16) -> Self {
         Self::up_with(data, regions, nodes, "0ms")
     }
 
-    /// The same with regions that are so far from each other, one way.
+    /// Starts a cluster with an emulated one-way latency between regions, such as `40ms`.
     pub(crate) fn up_apart(regions: &str, nodes: u16, wan: &str) -> Self {
         Self::up_with(tempfile::tempdir().unwrap(), regions, nodes, wan)
     }
@@ -57,22 +62,22 @@ impl Cluster {
         cluster
     }
 
-    /// Stops every process in order and starts them again on the same data.
+    /// Gracefully stops all processes, and starts them again with the same data.
     pub(crate) fn stop_and_start(&mut self) {
         self.stop();
         self.supervisor = start(self.data.path(), &[]);
         self.await_ready();
     }
 
-    /// Ends `sojourn up` at once, as the end of its terminal does.
+    /// Kills `sojourn up` without a graceful shutdown, as closing its terminal would.
     pub(crate) fn kill(&mut self) {
         self.supervisor.kill().unwrap();
         self.supervisor.wait().unwrap();
     }
 
-    /// Stops every process in order.
+    /// Gracefully stops `sojourn up` and all of its nodes.
     pub(crate) fn stop(&mut self) {
-        // The ID of a process that has ended may belong to another by now.
+        // Do not signal a process that has exited, because its PID may have been reused.
         if matches!(self.supervisor.try_wait(), Ok(Some(_))) {
             return;
         }
@@ -81,8 +86,10 @@ impl Cluster {
         let _ = self.supervisor.wait();
     }
 
-    /// The last lines of each node, which are gone with the folder. Not through `eprintln!`: the test runner would keep
-    /// them for its summary, where they bury the reason of the failure.
+    /// Prints the last lines of each node's log before the data directory is deleted.
+    ///
+    /// This writes to stderr directly. The test runner would capture `eprintln!` output for its summary,
+    /// where the logs would bury the cause of the failure.
     fn print_logs(&self) {
         for entry in std::fs::read_dir(self.data.path().join("logs")).into_iter().flatten().flatten() {
             let log = std::fs::read_to_string(entry.path()).unwrap_or_default();
@@ -107,7 +114,8 @@ impl Cluster {
     }
 
     fn ready_state(&self) -> Option<serde_json::Value> {
-        // Not before `up` itself has seen all nodes ready: it gives up on nodes killed earlier.
+        // Wait until `sojourn up` itself has seen all nodes ready. It aborts if a test kills a node before
+        // then.
         if !std::fs::read_to_string(self.data.path().join("up.log")).ok()?.contains("The cluster is up") {
             return None;
         }
@@ -121,12 +129,12 @@ impl Cluster {
         all_ready.then_some(state)
     }
 
-    /// Runs the command line against this cluster, as programs do.
+    /// Runs the CLI against this cluster with JSON output.
     pub(crate) fn sojourn(&self, arguments: &[&str]) -> Output {
         self.run(arguments, "json")
     }
 
-    /// What the command line shows people, on both of its outputs.
+    /// Runs the CLI with human-readable output, and returns its stdout followed by its stderr.
     pub(crate) fn shown(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments, "human");
         [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap()).concat()
@@ -141,29 +149,29 @@ impl Cluster {
             .unwrap()
     }
 
-    /// What the command line says, on both of its outputs.
+    /// Runs the CLI with JSON output, and returns its stdout followed by its stderr.
     pub(crate) fn text(&self, arguments: &[&str]) -> String {
         let output = self.sojourn(arguments);
         format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
     }
 
-    /// Runs the command line, which must succeed.
+    /// Runs the CLI and asserts that it succeeds.
     pub(crate) fn command(&self, arguments: &[&str]) {
         let output = self.sojourn(arguments);
         assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
     }
 
-    /// Cuts every link between a region and the others.
+    /// Creates a network partition between `region` and all other regions.
     pub(crate) fn isolate(&self, region: &str) {
         self.command(&["link", "isolate", region]);
     }
 
-    /// Heals every link.
+    /// Heals all network partitions.
     pub(crate) fn heal(&self) {
         self.command(&["link", "heal", "--all"]);
     }
 
-    /// Whether all replicas of every partition have byte-equal states.
+    /// Returns whether the replicas of every partition have identical state.
     pub(crate) fn digests_agree(&self) -> bool {
         self.sojourn(&["status", "--digests"]).status.success()
     }
@@ -187,12 +195,12 @@ impl Cluster {
         TlsConfig::from_files(&file("ca_file"), &file("cert_file"), &file("key_file")).unwrap()
     }
 
-    /// A channel to the first node of a region, without a client that would ask another one instead.
+    /// Opens a raw gRPC channel to the first node of `region`. Unlike a client, the channel never fails over.
     pub(crate) async fn channel(&self, region: &str) -> Channel {
         raw::channel(&self.addresses(region)[0], &self.tls_dir(), "client").await.unwrap()
     }
 
-    /// A client that starts in `region`.
+    /// Connects a client whose local region is `region`.
     pub(crate) async fn client(&self, region: &str) -> Client {
         Client::connect(self.config(region)).await.unwrap()
     }
@@ -224,7 +232,7 @@ fn start(data: &Path, arguments: &[&str]) -> Child {
         .unwrap()
 }
 
-/// Tries until something holds, or fails naming it.
+/// Polls until `condition` is true. Panics with `description` after `WAIT_TIMEOUT`.
 pub(crate) async fn eventually<F: Future<Output = bool>>(what: &str, mut holds: impl FnMut() -> F) {
     let started = Instant::now();
     while !holds().await {
@@ -233,8 +241,10 @@ pub(crate) async fn eventually<F: Future<Output = bool>>(what: &str, mut holds: 
     }
 }
 
-/// Waits until these nodes have a link to each of their peers. A node is ready before that, and until then a call that
-/// needs other replicas may fail: a replica without a link is not waited for.
+/// Waits until each node in `addresses` is connected to all of its peers.
+///
+/// A node reports ready before that. Until then, a request that needs other replicas may fail, because the
+/// node does not wait for a disconnected replica.
 pub(crate) async fn await_links(client: &Client, addresses: &[String]) {
     for address in addresses {
         eventually("the nodes are linked", || async {

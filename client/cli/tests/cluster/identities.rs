@@ -1,4 +1,4 @@
-//! Who may talk to the cluster, and who may join it.
+//! Tests which clients may connect to a cluster, and which nodes may join it.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -14,7 +14,8 @@ use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
 use crate::harness::Cluster;
 use crate::raw;
 
-/// Writes `{file}.pem` and `{file}.key` with one URI name.
+/// Writes a certificate to `{file}.pem` and its key to `{file}.key`, with `uri` as a subject alternative
+/// name.
 pub(crate) fn write(
     dir: &Path,
     file: &str,
@@ -55,12 +56,12 @@ async fn a_client_of_another_cluster_is_told_so() {
     assert!(!error.to_string().is_empty());
 }
 
-/// Runs a node with a changed copy of eu-1's configuration until it gives up.
+/// Runs a node with an edited copy of the configuration of `eu-1`, and waits for it to exit.
 fn run_node(cluster: &Cluster, name: &str, listen: &str, edit: impl FnOnce(String) -> String) -> Output {
     wait_for_end(&node_config(cluster, name, listen, edit))
 }
 
-/// A changed copy of eu-1's configuration, for a node that joins.
+/// Writes the configuration for a joining node, as an edited copy of that of `eu-1`, and returns its path.
 pub(crate) fn node_config(
     cluster: &Cluster,
     name: &str,
@@ -95,7 +96,7 @@ pub(crate) fn sojournd(config: &Path) -> Command {
     command
 }
 
-/// Runs a node until it ends itself.
+/// Runs a node until it exits. Kills the node and panics if it is still running after 40 seconds.
 pub(crate) fn wait_for_end(config: &Path) -> Output {
     let mut child = sojournd(config).spawn().unwrap();
     let started = Instant::now();

@@ -1,5 +1,7 @@
-//! JSON attributes of applications in other languages: what `serde_json` does not read, or
-//! reads with loss, harms no other attribute and stays as it is until somebody changes it.
+//! Tests JSON attributes that applications in other languages write, and that `serde_json` cannot parse
+//! losslessly.
+//!
+//! Such a value must not affect other attributes, and must keep its exact text until it is changed.
 
 use std::collections::BTreeMap;
 
@@ -7,9 +9,10 @@ use sojourn_client::{Changes, Client, Error, ReadCacheConfig, SessionId, Value};
 
 use crate::harness::{Cluster, PATIENCE};
 
+/// JSON texts by attribute name.
 type Documents = BTreeMap<String, String>;
 
-/// Documents of which `serde_json` reads nothing.
+/// Returns JSON documents that `serde_json` fails to parse.
 fn unreadable() -> Documents {
     let nested = |levels: usize| format!("{}{}", "[".repeat(levels), "]".repeat(levels));
     named([
@@ -25,7 +28,7 @@ fn unreadable() -> Documents {
     ])
 }
 
-/// Documents that `serde_json` would not write back as they are.
+/// Returns JSON documents whose text changes when `serde_json` parses and serializes them.
 fn lossy() -> Documents {
     named([
         ("beyond-u64", "12345678901234567890123".to_owned()),
@@ -49,7 +52,7 @@ fn all() -> Documents {
     unreadable().into_iter().chain(lossy()).collect()
 }
 
-/// What is left once every other document, from the first, was removed and the rest replaced.
+/// Returns the expected documents after those at even positions are removed, and the rest are set to `"new"`.
 fn replaced(documents: &Documents) -> Documents {
     documents.keys().skip(1).step_by(2).map(|name| (name.clone(), r#""new""#.to_owned())).collect()
 }
@@ -58,13 +61,13 @@ async fn client(cluster: &Cluster) -> Client {
     Client::connect(cluster.config("eu").read_cache(ReadCacheConfig::new(1_000))).await.unwrap()
 }
 
-/// What an application in another language writes.
+/// Writes the documents verbatim as JSON attributes, as an application in another language would.
 async fn write(client: &Client, id: &SessionId, documents: &Documents) {
     let set = |changes: Changes, (name, text): (&String, &String)| changes.set(name, Value::json(text));
     client.update("shop", id, documents.iter().fold(Changes::new(), set)).await.unwrap();
 }
 
-/// Every JSON attribute but those that the applications of these tests write themselves.
+/// Returns the session's JSON attributes, except those that the test applications write themselves.
 async fn held(client: &Client, id: &SessionId) -> Documents {
     let attributes = client.get("shop", id).await.unwrap().session.attributes;
     let json = attributes.into_iter().filter_map(|(name, value)| match value {
@@ -99,7 +102,7 @@ mod framework {
             Session::new(id, self.store.clone(), None)
         }
 
-        /// A session that another application has written to as well.
+        /// Creates a session, and then writes `documents` to it as another application would.
         async fn shared(&self, documents: &Documents) -> Option<Id> {
             let session = self.request(None);
             session.insert("user", "ada").await.unwrap();
@@ -138,7 +141,7 @@ mod framework {
         session.save().await.unwrap();
         assert_eq!(held(&application.client, &id_of(&session)).await, replaced(&all()));
 
-        // A name that the store keeps for itself within the framework's record.
+        // The store reserves this attribute name for its own use in the `tower-sessions` record.
         let reserved = named([("sojourn.loaded", "1".to_owned())]);
         write(&application.client, &id_of(&session), &reserved).await;
         let session = application.request(id);
@@ -153,7 +156,7 @@ mod framework {
         );
     }
 
-    /// The framework then makes a new session of all that it has read.
+    /// At login, `tower-sessions` cycles the ID by copying everything that it has loaded into a new session.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_log_in_keeps_them_as_they_were() {
         let cluster = Cluster::up("eu", 1);
@@ -286,7 +289,7 @@ mod web {
     }
 }
 
-/// What JSON output tells of each document: its exact text.
+/// Extracts the exact text of each JSON attribute from the CLI's JSON output.
 fn told(attributes: &serde_json::Value) -> Documents {
     let text = |value: &serde_json::Value| {
         let exact = value["json_text"].as_str().map(str::to_owned);
@@ -307,7 +310,7 @@ async fn the_command_line_shows_and_archives_them_exactly() {
     let mut setting = vec!["session", "set", "--namespace", "shop", id.reveal(), "--json"];
     setting.extend(pairs.iter().map(String::as_str));
     let getting = ["session", "get", "--namespace", "shop", id.reveal()];
-    // Nothing is asserted before the session has ended: `archive` would wait for that for ever.
+    // Assert nothing until the session is revoked. After an earlier panic, `archive` would wait forever.
     let (set, got, watched, archived) = std::thread::scope(|threads| {
         let archived = threads.spawn(|| cluster.sojourn(&archiving));
         let watched = threads.spawn(|| cluster.sojourn(&watching));
@@ -333,7 +336,7 @@ async fn the_command_line_shows_and_archives_them_exactly() {
     assert_eq!(told(&line["final_state"]["attributes"]), all(), "archive");
 }
 
-/// As some languages write it.
+/// Covers the invalid JSON that the serializers of some languages produce.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_is_no_json_is_refused_by_name_and_changes_nothing() {
     let cluster = Cluster::up("eu", 1);

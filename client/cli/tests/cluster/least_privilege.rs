@@ -1,4 +1,4 @@
-//! The CLI and the library with only the roles that their work needs.
+//! Tests that the CLI and the client library work with only the roles that each task needs.
 
 use std::process::{Command, Stdio};
 

@@ -1,4 +1,4 @@
-//! How many replicas a call waits for, region by region, and what it says if they do not answer.
+//! Tests which replicas each consistency level waits for, and the errors when they do not respond.
 
 use sojourn_client::{Changes, Client, Consistency, Created, Error, Partial};
 use sojourn_proto::session::v1 as pb;
@@ -8,10 +8,13 @@ use tonic_types::StatusExt;
 
 use crate::harness::{Cluster, await_links, eventually};
 
-/// Long enough for a busy machine. Calls that lack a replica end sooner, since it has no link.
+/// A request timeout that is long enough for a busy machine. Requests that need a disconnected replica fail
+/// earlier.
 const TIMEOUT_MS: u32 = 10_000;
 
-/// Adds one to a counter at a level; the regions that have it and those pending if it is partial.
+/// Increments `counter` at the given consistency level.
+///
+/// On partial success, the error contains the regions that applied the write, and those where it is pending.
 async fn add(
     client: &Client,
     session: &Created,
@@ -29,8 +32,11 @@ async fn add(
     }
 }
 
-/// Adds one at a level for which eu lacks replicas. Such a call ends early, so on a busy machine other regions may be
-/// pending too. That they need not be is tried on another counter.
+/// Increments the counter `n` at a level that region `eu` cannot satisfy, and asserts that `eu` is reported
+/// as pending.
+///
+/// Such a request fails early, so on a busy machine other regions may be pending too. The function therefore
+/// retries on a separate counter until only `eu` is pending.
 async fn add_without_eu(client: &Client, session: &Created, level: Consistency) {
     let (_, pending) = add(client, session, "n", level).await.unwrap_err();
     assert!(pending.contains(&"eu".to_owned()), "{pending:?}");
@@ -45,7 +51,8 @@ async fn count(client: &Client, session: &Created, level: Consistency) -> Result
     Ok(read.session.counter("n"))
 }
 
-/// What one node answers to a read at a majority of its region.
+/// Sends a `LOCAL_QUORUM` read directly to the first node of `region`, and returns the reason for its
+/// failure.
 async fn reason_of(cluster: &Cluster, region: &str, session: &Created) -> String {
     let channel = cluster.channel(region).await;
     let consistency = pb::Consistency::LocalQuorum.into();
@@ -91,7 +98,7 @@ async fn each_level_waits_for_its_replicas_and_says_which_regions_have_not_answe
     for client in [&eu, &us] {
         assert_eq!(count(client, &session, Consistency::All).await.unwrap(), 6, "what was partial has come");
     }
-    // A read of all replicas sees the write of any of them, without a token.
+    // A read at level `ALL` sees a write to any replica, even without a causal token.
     for n in 7..=12 {
         let writer = [&eu, &us][n % 2];
         assert_eq!(add(writer, &session, "n", Consistency::LocalOne).await, Ok(()));

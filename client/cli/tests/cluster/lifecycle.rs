@@ -1,4 +1,4 @@
-//! The end of sessions by time, in several regions.
+//! Tests that idle and absolute timeouts expire sessions in all regions.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,7 @@ use sojourn_client::{Auth, Changes, Client, Consistency, Created, Error, WatchKi
 use crate::harness::{Cluster, PATIENCE, eventually};
 
 const LIFE_MS: u64 = 4_000;
-/// What the clocks of the nodes and this test's waiting may differ by.
+/// How late a test may observe an expiry, which allows for clock skew and scheduling delays.
 const LATE_MS_MAX: u64 = 1_500;
 
 async fn is_live(client: &Client, created: &Created) -> bool {
@@ -27,7 +27,7 @@ async fn pain_3_use_in_every_region_never_moves_the_absolute_deadline() {
     let created = call.consistency(Consistency::All).await.unwrap();
     let deadline_ms = created.session.absolute_deadline_ms;
     let mut touches = 0;
-    // Used without a pause in all regions, far past its end.
+    // Touch the session continuously in all regions, until well past its absolute deadline.
     while born.elapsed() < Duration::from_millis(LIFE_MS + LATE_MS_MAX) {
         for client in &clients {
             match client.touch("shop", &created.id).await {
@@ -129,7 +129,7 @@ async fn an_idle_time_out_is_changed_in_one_region_and_holds_in_all() {
         eventually("the shorter one holds", || async { !is_live(client, &shortened).await }).await;
     }
 
-    // By now the other one would have expired, too.
+    // With its original idle timeout, the lengthened session would also have expired by now.
     let first = async {
         loop {
             let events = watch.next().await.expect("the feed ended").unwrap();

@@ -1,4 +1,4 @@
-//! Users who go on while something is done to the cluster.
+//! A background workload that keeps using sessions while a test changes the cluster.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,13 +8,13 @@ use tokio::task::JoinHandle;
 
 const USERS: usize = 4;
 
-/// Users at work, none of whose calls may fail.
+/// A running workload of simulated users. None of their requests may fail.
 pub(crate) struct Load {
     stop: Arc<AtomicBool>,
     users: Vec<JoinHandle<Vec<Kept>>>,
 }
 
-/// A session, and how often its user has counted.
+/// A session that the workload created, with the acknowledged value of its `visits` counter.
 pub(crate) struct Kept {
     pub(crate) id: SessionId,
     pub(crate) visits: i64,
@@ -22,14 +22,14 @@ pub(crate) struct Kept {
 }
 
 impl Load {
-    /// Some users begin to make sessions and to use them.
+    /// Spawns the user tasks, which create, update and read sessions in a loop.
     pub(crate) fn begin(client: &Client) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let users = (0..USERS).map(|_| tokio::spawn(work(client.clone(), stop.clone()))).collect();
         Self { stop, users }
     }
 
-    /// All that was acknowledged to them. Fails if any call did.
+    /// Stops the workload and returns the sessions that it created. Panics if any request failed.
     pub(crate) async fn end(self) -> Vec<Kept> {
         self.stop.store(true, Ordering::Relaxed);
         let mut kept = Vec::new();
@@ -57,7 +57,7 @@ async fn work(client: Client, stop: Arc<AtomicBool>) -> Vec<Kept> {
     kept
 }
 
-/// Whether a client finds all that was acknowledged.
+/// Returns whether `client` can read every session, with all of its acknowledged writes.
 pub(crate) async fn is_there(client: &Client, kept: &[Kept]) -> bool {
     for one in kept {
         let read = client.get("shop", &one.id).await;

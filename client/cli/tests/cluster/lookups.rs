@@ -1,5 +1,6 @@
-//! Sessions that a region cannot know yet: nobody is told that there is no such session before the
-//! other regions were asked.
+//! Tests lookups of sessions that have not yet replicated to a region.
+//!
+//! A node must query the other regions before it reports a session as not found.
 
 use std::collections::{BTreeMap, HashMap};
 use std::error::Error;
@@ -23,10 +24,10 @@ use tower_sessions::session::{Id, Record};
 use crate::harness::{Cluster, PATIENCE, eventually};
 use crate::raw;
 
-/// The default of `engine.clock_offset_max_ms`: a clock that lets a session be used may be as far behind.
+/// The default of `engine.clock_offset_max_ms`, which bounds how far the clock of a serving node may lag.
 const CLOCK_OFFSET_MAX: Duration = Duration::from_millis(500);
 
-/// One node, without a client that would ask another one instead.
+/// A raw gRPC connection to one node. Unlike a client, it never fails over to another node.
 #[derive(Clone)]
 struct Node(SessionServiceClient<Channel>);
 
@@ -35,18 +36,20 @@ impl Node {
         Self(SessionServiceClient::new(cluster.channel(region).await))
     }
 
-    /// What the node says of an id: `OK`, or the reason of its refusal, and the regions that it could not ask.
+    /// Reads a session, and returns `OK` or the error reason, along with the regions that the node could not
+    /// query.
     async fn read(&self, id: &str, options: pb::ReadOptions) -> (String, String) {
         self.try_read(id, options).await.unwrap()
     }
 
-    /// The same; an error if the connection has ended without an answer.
+    /// Reads a session like `read`, but returns an error instead of panicking if the connection closes
+    /// without a response.
     async fn try_read(&self, id: &str, options: pb::ReadOptions) -> Result<(String, String), Status> {
         let request =
             pb::GetRequest { namespace: "shop".into(), session_id: id.into(), options: Some(options) };
         match self.0.clone().get(request).await {
             Ok(_) => Ok(("OK".into(), String::new())),
-            // Only a status that the caller's own transport has made has a source.
+            // Only a status from the local transport, not one from the node, has a source error.
             Err(status) if status.source().is_some() => Err(status),
             Err(status) => {
                 let mut info = status.get_details_error_info().unwrap_or_else(|| panic!("{status}"));
@@ -80,7 +83,7 @@ async fn a_session_and_its_new_ids_are_known_in_every_region_at_once_at_every_le
     }
 }
 
-/// Uses a session as long as it lives.
+/// Touches a session every 200 ms until a touch fails.
 async fn use_for_ever(client: &Client, id: &SessionId) {
     let mut clicks = tokio::time::interval(Duration::from_millis(200));
     while client.touch("shop", id).await.is_ok() {
@@ -99,10 +102,12 @@ async fn a_region_that_is_cut_off_denies_nothing_that_another_one_may_know() {
     }
 }
 
-/// `used` is used in eu all the time.
+/// Isolates region `us`, and asserts that it returns `NOT_YET` for every session that may be live elsewhere.
+///
+/// The caller must keep touching the session `active` in region `eu`.
 async fn deny_nothing(cluster: &Cluster, client: &Client, used: &SessionId) {
     let us = Node::of(cluster, "us").await;
-    // Over since before the cut: no use of it can have been missed.
+    // This session expires before the network partition, so `us` cannot have missed a touch.
     let gone = client.create("shop").idle_timeout_ms(1_000).consistency(Consistency::All).await.unwrap().id;
     eventually("it is over", || async { us.says(&gone).await != "OK" }).await;
     let over_from = Instant::now() + 2 * CLOCK_OFFSET_MAX;
@@ -123,7 +128,8 @@ async fn deny_nothing(cluster: &Cluster, client: &Client, used: &SessionId) {
         assert_eq!(said, ("NOT_YET".into(), "ap,eu".into()), "us cannot ask");
     }
     assert_eq!(us.says(&gone).await, "SESSION_NOT_FOUND");
-    // All that its holder has seen of it is known here: it is over.
+    // The causal token shows that `us` has every write that the caller has seen, so `us` can report the
+    // expiry.
     let by_token = pb::ReadOptions { causal_token: token.into(), ..Default::default() };
     assert_eq!(us.read(over.id.reveal(), by_token.clone()).await.0, "SESSION_NOT_FOUND");
     let batch = pb::BatchGetRequest {
@@ -135,7 +141,7 @@ async fn deny_nothing(cluster: &Cluster, client: &Client, used: &SessionId) {
         let Some(pb::batch_get_result::Outcome::Error(error)) = result.outcome else { panic!("{result:?}") };
         assert_eq!(error.reason, "NOT_YET", "a token is of one session");
     }
-    // The client library reaches eu itself.
+    // The client library fails over to `eu` by itself.
     let in_us = cluster.client("us").await;
     assert_eq!(in_us.get("shop", &made).await.unwrap().session.text("a"), Some("1"));
 
@@ -204,14 +210,14 @@ async fn a_flood_of_made_up_ids_is_bounded_and_costs_no_user_the_session() {
     let (said, ()) = tokio::join!(flood, users);
     assert_eq!(said.values().sum::<usize>(), MADE_UP);
     let reasons: Vec<&str> = said.keys().map(String::as_str).collect();
-    // A machine that is so busy that fewer than 1 000 ids a second arrive has no flood to bound.
+    // On a machine too busy to send 1,000 IDs per second, the lookups may never be throttled.
     let is_flood = began.elapsed().as_secs() < MADE_UP as u64 / 1_000 - 2;
     if is_flood || reasons != ["SESSION_NOT_FOUND"] {
         assert_eq!(reasons, ["NOT_YET", "SESSION_NOT_FOUND"], "{said:?}");
     }
 }
 
-/// Creates sessions that every replica has confirmed, until told to stop.
+/// Creates sessions until `should_stop` is set, and returns the IDs of those that all replicas confirmed.
 async fn create_until(client: &Client, is_over: &AtomicBool) -> Vec<SessionId> {
     let mut made = Vec::new();
     while !is_over.load(Ordering::Relaxed) {
@@ -221,7 +227,8 @@ async fn create_until(client: &Client, is_over: &AtomicBool) -> Vec<SessionId> {
     made
 }
 
-/// A write counts as confirmed at the node that made it before it is on that node's disk.
+/// The node that accepts a write counts itself as confirmed before the write is on its disk, so a crash can
+/// lose its copy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_was_killed_and_is_back_denies_nothing_that_others_have() {
     let cluster = Cluster::up("eu,us,ap", 1);
@@ -229,7 +236,7 @@ async fn a_node_that_was_killed_and_is_back_denies_nothing_that_others_have() {
     let address = cluster.addresses("us")[0].clone();
     let is_over = AtomicBool::new(false);
     let kill = async {
-        // Some have been confirmed by then, and the last of them a moment ago.
+        // Delay the kill until some writes are confirmed, the latest of them only moments earlier.
         join_all(
             (0..20).map(|_| async { client.create("shop").consistency(Consistency::All).await.unwrap() }),
         )
@@ -248,7 +255,7 @@ async fn a_node_that_was_killed_and_is_back_denies_nothing_that_others_have() {
     }
     let node = Node(SessionServiceClient::new(channel.unwrap()));
     let started = Instant::now();
-    // Some calls get no answer: a node that has started closes the connections that it accepted until then.
+    // Some requests get no response, because a node closes its earlier connections when it finishes starting.
     loop {
         let answers =
             join_all(made.iter().map(|id| node.try_read(id.reveal(), pb::ReadOptions::default()))).await;
@@ -267,7 +274,8 @@ async fn a_logout_of_a_session_that_a_cut_hides_is_made_after_it() {
     let cluster = Cluster::up("eu,us", 1);
     let in_eu = SojournStore::new(cluster.client("eu").await, "shop");
     let mut config = cluster.config("us");
-    // Bound without listening: it refuses connections, and no other test gets its port.
+    // A socket that is bound but not listening rejects connections, and keeps other tests from taking its
+    // port.
     let silent = tokio::net::TcpSocket::new_v4().unwrap();
     silent.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     for address in cluster.addresses("eu") {

@@ -1,4 +1,4 @@
-//! The way back from the loss of most voters.
+//! Tests recovery from the loss of the Raft majority.
 
 use std::path::PathBuf;
 use std::process::Output;
@@ -14,7 +14,7 @@ fn config(cluster: &Cluster, name: &str) -> PathBuf {
     cluster.data.path().join("config").join(format!("{name}.toml"))
 }
 
-/// Runs the recovery on the data of a node that is stopped.
+/// Runs `sojournd --recover-majority` on the data of a stopped node.
 fn recover(cluster: &Cluster, name: &str, lost: &[&str]) -> Output {
     let mut command = sojournd(&config(cluster, name));
     command.arg("--recover-majority");
@@ -59,10 +59,10 @@ async fn a_lost_majority_is_replaced_and_sessions_go_on_meanwhile() {
     })
     .await;
 
-    // One that was given up comes back with its disk, and is told.
+    // A removed node that returns with its old disk exits, and reports that it was removed.
     let told = said(&wait_for_end(&config(&cluster, "us-1")));
     assert!(told.contains("was permanently removed from the cluster"), "{told}");
-    // With an empty one it joins anew.
+    // A removed node that returns with an empty disk joins as a new member.
     std::fs::remove_dir_all(cluster.data.path().join("nodes/ap-1")).unwrap();
     cluster.command(&["node", "restart", "ap-1"]);
     eventually("ap-1 has joined anew", || async { node(&eu, "ap-1").await.state() == NodeState::Active })

@@ -1,5 +1,6 @@
-//! The whole product through its public interface: real processes, real sled,
-//! real TLS, and links between regions that can be cut.
+//! End-to-end tests through Sojourn's public interfaces.
+//!
+//! They use real processes, sled and TLS, and can inject network partitions between regions.
 
 #![allow(
     clippy::disallowed_methods,

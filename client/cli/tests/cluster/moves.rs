@@ -1,4 +1,4 @@
-//! Nodes that come back at another address, as containers do, while clients are connected.
+//! Tests nodes that restart at a different address, as containers do, while clients are connected.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -8,7 +8,7 @@ use crate::harness::{Cluster, await_links, eventually};
 use crate::identities;
 use crate::newcomer::Newcomer;
 
-/// Starts a node, which must be stopped, with its own data at another port of this machine.
+/// Starts a stopped node with its existing data at a new local address.
 fn come_back(cluster: &Cluster, name: &str, address: &str, seeds: &[String]) -> Newcomer {
     let config = std::fs::read_to_string(identities::config_file(cluster, name)).unwrap();
     let mut config: toml::Table = toml::from_str(&config).unwrap();
@@ -21,7 +21,7 @@ fn come_back(cluster: &Cluster, name: &str, address: &str, seeds: &[String]) -> 
     Newcomer::run(&moved)
 }
 
-/// Addresses with the ports after those of the three nodes, which belong to this cluster too.
+/// Returns three unused addresses from this cluster's port range, after those of its three nodes.
 fn elsewhere(cluster: &Cluster) -> Vec<String> {
     let first: std::net::SocketAddr = cluster.addresses("eu")[0].parse().unwrap();
     (3..6).map(|offset| format!("{}:{}", first.ip(), first.port() + offset)).collect()
@@ -58,7 +58,7 @@ async fn a_client_follows_a_node_to_its_new_address_and_loses_no_call_meanwhile(
     let address = elsewhere(&cluster).remove(0);
     let _node = come_back(&cluster, "eu-1", &address, &cluster.addresses("eu")[1..]);
 
-    // It is the first replica of some of the sessions: their calls go to it.
+    // The moved node is the first replica of some sessions, so their requests should reach it.
     let writes = || async { client.status(&address, false).await.map_or(0, |status| status.writes_total) };
     eventually("calls go to the new address", || async { writes().await > 0 }).await;
     STOP.store(true, Ordering::Relaxed);

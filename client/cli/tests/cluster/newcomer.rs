@@ -1,4 +1,5 @@
-//! A node joins a region that has sessions.
+//! Helpers that run an extra node next to a test cluster, and a test in which it joins a region that has
+//! sessions.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,9 @@ use crate::{identities, raw};
 const SESSIONS: usize = 3_000;
 const ADDRESS: &str = "127.0.0.1:24350";
 
-/// Certificates for one node more than `sojourn up` would make them for.
+/// Writes a CA, a client certificate, and node certificates for `eu-1` to `eu-4`.
+///
+/// `sojourn up` would generate certificates only for the nodes that it starts, and none for the extra node.
 pub(crate) fn certificates(tls: &Path) {
     std::fs::create_dir_all(tls).unwrap();
     let key = KeyPair::generate().unwrap();
@@ -33,19 +36,19 @@ pub(crate) fn certificates(tls: &Path) {
     }
 }
 
-/// A node more than `sojourn up` started.
+/// A node process that the test runs outside `sojourn up`. The process is killed on drop.
 pub(crate) struct Newcomer {
     process: Child,
     log: PathBuf,
 }
 
 impl Newcomer {
-    /// Starts the node `eu-4` at an address.
+    /// Starts the node `eu-4`, which listens on `address` and joins the cluster.
     pub(crate) fn start(cluster: &Cluster, address: &str) -> Self {
         Self::start_with(cluster, address, |config| config)
     }
 
-    /// The same with a configuration of its own.
+    /// Starts the node `eu-4` after applying `edit` to its configuration.
     pub(crate) fn start_with(
         cluster: &Cluster,
         address: &str,
@@ -58,7 +61,7 @@ impl Newcomer {
         Self::run(&identities::node_config(cluster, "eu-4", address, rename))
     }
 
-    /// Starts a node with a configuration file of its own.
+    /// Starts a node from the given configuration file, and logs its output next to that file.
     pub(crate) fn run(config: &Path) -> Self {
         let log = config.with_extension("log");
         let (out, errors) = (File::create(&log).unwrap(), File::options().append(true).open(&log).unwrap());
@@ -66,7 +69,7 @@ impl Newcomer {
         Self { process, log }
     }
 
-    /// Waits until the node ends itself; what it said.
+    /// Waits for the node to exit by itself, and returns its log.
     pub(crate) fn await_end(&mut self) -> String {
         let started = Instant::now();
         while self.process.try_wait().unwrap().is_none() {
@@ -89,7 +92,7 @@ async fn get(to: &SessionServiceClient<Channel>, id: &str) -> Result<(), Status>
     to.clone().get(get).await.map(drop)
 }
 
-/// The newcomer serves partitions, and no change of the layout is under way.
+/// Returns whether `eu-4` is a replica of at least one partition, and no rebalancing is in progress.
 pub(crate) async fn serves(client: &Client) -> bool {
     let Ok(layout) = client.layout().await else { return false };
     let newcomer = layout.nodes.iter().find(|node| node.name == "eu-4").map(|node| node.replica_id);
@@ -121,7 +124,7 @@ async fn a_node_that_joins_never_answers_that_a_session_is_not_there() {
         let refused: Vec<Status> = answers.filter_map(|answer| async { answer.err() }).collect().await;
         let unknown = refused.iter().filter(|status| status.code() == Code::NotFound).count();
         assert_eq!(unknown, 0, "of {SESSIONS} sessions the newcomer does not know {unknown}");
-        // Before it is active it takes no calls.
+        // The node may reject requests only until it is active.
         assert!(!serves || refused.is_empty(), "{:?}", refused.first());
         passes_after += usize::from(serves);
     }

@@ -1,4 +1,4 @@
-//! Nodes that are drained, removed, replaced and reweighted while users go on.
+//! Tests draining, removing, replacing and reweighting nodes, also under load.
 
 use std::process::Output;
 
@@ -12,7 +12,8 @@ use crate::newcomer::{Newcomer, certificates, serves};
 
 const ADDRESS: &str = "127.0.0.1:24360";
 
-/// The document of a command that ended with a code.
+/// Asserts that a command exited with `code`, and parses its JSON output from stdout or, if that is empty,
+/// from stderr.
 fn document(output: &Output, code: i32) -> Json {
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "{} {error}", String::from_utf8_lossy(&output.stdout));
@@ -20,7 +21,7 @@ fn document(output: &Output, code: i32) -> Json {
     serde_json::from_slice(text).unwrap_or_else(|wrong| panic!("{wrong}: {}", String::from_utf8_lossy(text)))
 }
 
-/// The node that bears a name now.
+/// Returns the most recent member named `name`. A replaced node leaves an older member with the same name.
 pub(crate) async fn node(client: &Client, name: &str) -> Member {
     let members = client.members().await.unwrap().members;
     members.into_iter().rfind(|member| member.name == name).unwrap()
@@ -53,7 +54,7 @@ async fn a_node_leaves_under_load_and_no_call_fails() {
         status.sessions == 0
     })
     .await;
-    // The same command finds it done.
+    // Repeating the command succeeds, because the node is already drained.
     document(&cluster.sojourn(&["node", "drain", "eu-4", "--yes"]), 0);
 
     document(&cluster.sojourn(&["node", "drain", "eu-4", "--undo", "--yes"]), 0);
@@ -126,7 +127,7 @@ async fn a_region_is_given_up_and_nothing_waits_for_it() {
     assert!(receipt.is_complete() && !receipt.regions.contains_key("us"), "{receipt}");
     eu.create("shop").consistency(Consistency::All).await.unwrap();
 
-    // One that runs is drained first, and may be where the membership is led.
+    // A running region is drained before it is removed, and it may contain the Raft leader.
     document(&cluster.sojourn(&["region", "remove", "eu", "--yes"]), 0);
     let last = document(&cluster.sojourn(&["region", "remove", "ap", "--yes", "--accept-loss"]), 4);
     assert_eq!(last["error"]["reason"], "NODE_CHANGE_REFUSED", "{last}");

@@ -1,4 +1,5 @@
-//! A cluster of `sojourn up` whose terminal closes.
+//! Tests that the nodes of a local cluster exit when `sojourn up` is killed, for example because its terminal
+//! closes.
 
 use crate::harness::{Cluster, eventually};
 
@@ -14,7 +15,7 @@ async fn nodes_end_with_their_parent_and_a_second_one_says_what_runs() {
         listed.as_array().unwrap().iter().map(|node| node["pid"].as_u64().unwrap()).collect();
     assert_eq!(pids.len(), 2);
     cluster.kill();
-    // One that has ended may stay in the list of processes until somebody asks for its exit code.
+    // An exited process remains listed as a zombie until it is reaped.
     let runs = |pid: &u64| {
         std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
     };

@@ -1,4 +1,4 @@
-//! What a policy says about calls that do not say it themselves.
+//! Tests the default consistency levels and the limits that a namespace policy applies to requests.
 
 use sojourn_client::directory_types::Policy;
 use sojourn_client::{Auth, Changes, Consistency, Durability, Error, SessionId};
@@ -66,7 +66,8 @@ async fn the_end_of_a_principals_sessions_has_the_policys_level_too() {
     everywhere().consistency(Consistency::LocalOne).await.unwrap();
 
     let logout = ["principal", "logout", "ada", "--namespace", "shop", "--region", "eu", "--timeout", "1s"];
-    // A busy machine may take the call's last 100 ms, and then it is only late.
+    // Retry, because on a busy machine the partial result may miss the request's last 100 ms and become a
+    // plain timeout.
     let is_partial = |line: &[&str]| cluster.sojourn(line).status.code() == Some(5);
     eventually("no level is sent if none is given", || async { is_partial(&logout) }).await;
     cluster.command(&[&logout[..], &["--consistency", "local-one", "--durability", "synced"]].concat());

@@ -1,4 +1,4 @@
-//! Principals and policies, in several regions.
+//! Tests global logouts, session lists, session limits and policies across regions.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -10,7 +10,7 @@ use crate::harness::{Cluster, eventually};
 async fn log_in(client: &Client, principal: &str, device: &str) -> Result<Created, Error> {
     let created =
         client.create("shop").changes(Changes::new().auth(Auth::new(principal)).device(device)).await?;
-    // Only the clock orders logins in different regions, and it counts milliseconds.
+    // Wait for the next millisecond, because only their timestamps order logins in different regions.
     let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
     let logged_in_ms = now_ms();
     while now_ms() == logged_in_ms {
@@ -32,7 +32,7 @@ async fn devices(client: &Client, principal: &str) -> Vec<String> {
     sessions.into_iter().map(|session| session.device).collect()
 }
 
-/// Pain 8 of users of other stores: "Destroying all sessions for a given user?"
+/// Covers a common need with other session stores: ending all sessions of one user.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pain_8_destroying_all_sessions_of_a_user_is_one_write_that_reaches_what_it_has_not_seen() {
     let cluster = Cluster::up("eu,us,ap", 1);
@@ -146,7 +146,8 @@ async fn a_user_lists_and_ends_sessions_and_all_but_one() {
     assert!(is_revoked(&eu, &session).await, "whoever can log in can be logged out");
 }
 
-/// Pain 6 of users of other stores: a limit of 50 sessions, yet 1200 of them.
+/// Guards against a known failure of other session stores, in which a user with a limit of 50 sessions had
+/// 1,200.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pain_6_a_limit_of_sessions_holds_and_every_region_ends_the_same_ones() {
     let cluster = Cluster::up("eu,us,ap", 1);
@@ -168,8 +169,8 @@ async fn pain_6_a_limit_of_sessions_holds_and_every_region_ends_the_same_ones() 
     for (client, device) in [(&eu, "4"), (&us, "5"), (&eu, "6"), (&us, "7")] {
         sessions.push(log_in(client, "ada", device).await.unwrap());
     }
-    // Each side keeps to the limit by itself; together they overshoot until they meet, by
-    // the limit for each side beyond the first and no more.
+    // Each side of the network partition enforces the limit separately. Until it heals, the total can reach
+    // the limit times the number of sides, but no more.
     assert_eq!(devices(&eu, "ada").await, ["6", "4"]);
     assert_eq!(devices(&us, "ada").await, ["7", "5"]);
     let mut live_anywhere = 0;
@@ -269,7 +270,7 @@ async fn every_policy_is_listed_page_by_page_in_every_region() {
     for (number, namespace) in (1..).zip(&wanted) {
         let policy = Policy { sessions_max: Some(number), ..Policy::default() };
         eu.set_policy(namespace, "", policy).await.unwrap();
-        // Records of principals lie among those of policies.
+        // Principal records share the global partition with policies, so the listing must skip them.
         eu.create(namespace).changes(Changes::new().auth(Auth::new("ada"))).await.unwrap();
     }
     wanted.sort();

@@ -1,4 +1,4 @@
-//! The plain gRPC interface, for requests that the client library never makes.
+//! Raw gRPC helpers, for requests that the client library would never send.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,8 @@ use tokio_rustls::TlsConnector;
 use tonic::Status;
 use tonic::transport::{Channel, Endpoint};
 
-/// A channel over TLS with the certificate `{name}.pem` of a folder, trusting its `ca.pem`.
+/// Opens a TLS channel to `address` that presents the certificate `{name}.pem` and trusts `ca.pem`, both from
+/// `tls_dir`.
 pub(crate) async fn channel(
     address: &str,
     tls_dir: &Path,
@@ -35,7 +36,7 @@ pub(crate) async fn channel(
     Endpoint::from_static("http://node.test").connect_with_connector(dial).await
 }
 
-/// The one reply to one call of a pipeline.
+/// Sends a single request on a new pipeline stream, and returns its reply.
 pub(crate) async fn pipelined(
     sessions: &SessionServiceClient<Channel>,
     call: Call,

@@ -1,4 +1,4 @@
-//! A read extends the idle timeout only if it asks to.
+//! Tests that a read extends the idle deadline only if it sets the `touch` option.
 
 use sojourn_client::{Changes, Consistency};
 use sojourn_proto::session::v1 as pb;
@@ -12,7 +12,7 @@ const IDLE_MS: u64 = 40_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_read_with_touch_extends_the_idle_timeout_at_any_node() {
-    // Two of the five nodes store no replica of a session, and forward its requests.
+    // For each session, two of the five nodes store no replica and must forward its requests.
     let cluster = Cluster::up("eu", 5);
     let client = cluster.client("eu").await;
     let create =
@@ -27,7 +27,7 @@ async fn a_read_with_touch_extends_the_idle_timeout_at_any_node() {
         pb::GetRequest { namespace: "shop".into(), session_id: id.into(), options: Some(options) }
     };
 
-    // A touch is written once it moves the deadline by a twentieth of the timeout.
+    // A node writes a touch only if it moves the deadline by at least 5% of the idle timeout.
     let created_until_ms = last.session.expires_at_ms;
     eventually("a touch moves the deadline", || async {
         client.get("shop", &last.id).touch().await.unwrap().session.expires_at_ms > created_until_ms

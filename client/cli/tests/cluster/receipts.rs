@@ -1,4 +1,4 @@
-//! Receipts of logouts, and writes that are only partly confirmed.
+//! Tests revocation receipts, and writes that end in partial success.
 
 use sojourn_client::{Auth, CausalToken, Changes, Client, Consistency, Created, Error, Receipt};
 
@@ -12,7 +12,7 @@ async fn receipt(client: &Client, session: &Created, token: &CausalToken) -> Opt
     client.receipt("shop", &session.id, token).await.ok()
 }
 
-/// Pain 2 of users of other stores: a logout in one region that another never hears of.
+/// Guards against a known failure of other session stores, in which a logout never reaches another region.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pain_2_a_logout_is_not_lost_between_regions() {
     let cluster = Cluster::up("eu,us,ap", 1);

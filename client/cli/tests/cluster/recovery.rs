@@ -1,4 +1,4 @@
-//! A node that returns serves no session that has ended meanwhile.
+//! Tests that a restarted node never serves a session that was revoked while it was down.
 
 use sojourn_proto::session::v1::GetRequest;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;

@@ -1,4 +1,4 @@
-//! Regions that work alone and meet again.
+//! Tests replication between regions, including convergence after a network partition heals.
 
 use sojourn_client::{Auth, Changes, Consistency, Durability, Error, SessionId, Value};
 
@@ -82,7 +82,7 @@ async fn of_logins_at_the_same_time_the_lower_level_holds_whole_in_every_region(
     }
     let admin = Auth::new("root").level(3).method("key").role("admin");
     let buyer = Auth::new("ada").level(1).method("pwd").role("buyer");
-    // The later one would win if it were any other field.
+    // Write the admin logins last. For any other field, the later write would win.
     for (client, auth) in clients.iter().zip([&buyer, &admin, &admin]) {
         client.update("shop", &created.id, Changes::new().auth(auth.clone())).await.unwrap();
         assert_eq!(

@@ -1,4 +1,4 @@
-//! What the certificate of a removed node still opens: nothing but the answer that it was removed.
+//! Tests that a removed node's certificate grants no access, except to learn that the node was removed.
 
 use sojourn_proto::cluster::v1::cluster_service_client::ClusterServiceClient;
 use sojourn_proto::cluster::v1::{ListMembersRequest, NodeChange, WatchLayoutRequest};
@@ -19,7 +19,10 @@ use crate::raw;
 
 const ADDRESS: &str = "127.0.0.1:24370";
 
-/// Tries every way in. For each whether it is open, and what was said there.
+/// Invokes RPCs of the session, cluster, membership and replication services as node `replica_id`, addressed
+/// to node `to`.
+///
+/// Returns, for each RPC, whether it passed the membership check and a description of its result.
 async fn doors(channel: &Channel, cluster: &Cluster, replica_id: u32, to: u32) -> Vec<(bool, String)> {
     let cluster_id = cluster.cluster_id();
     let caller = Caller { cluster_id: cluster_id.clone(), replica_id, ..Caller::default() };
@@ -94,18 +97,18 @@ async fn the_certificate_of_a_removed_node_opens_nothing() {
     cluster.command(&["node", "remove", "eu-4", "--yes"]);
     while layouts.message().await.is_ok_and(|layout| layout.is_some()) {}
 
-    // As what it was, as one that is there, as one that nobody knows, and without a name.
+    // Claim the node's former replica ID, that of a current member, an unknown one, and none.
     for replica_id in [leaves, stays, 999, 0] {
         let removed = doors(&dial().await, &cluster, replica_id, stays).await;
         assert!(!removed.iter().any(|(is_open, _)| *is_open), "as replica {replica_id}: {removed:#?}");
     }
 
-    // It may ask whether it was removed, and the old disk stays out.
+    // The node can still learn that it was removed. It exits, and cannot rejoin with its old disk.
     removed.await_end();
     let mut again = Newcomer::start(&cluster, ADDRESS);
     assert!(again.await_end().contains("removed"));
 
-    // A new disk under the name is another node, and its certificate is good again.
+    // With an empty disk, the same name joins as a new node, and its certificate is accepted again.
     std::fs::remove_dir_all(cluster.data.path().join("intruder/data")).unwrap();
     let _new = Newcomer::start(&cluster, ADDRESS);
     eventually("a new node of the name serves", || serves(&client)).await;

@@ -1,4 +1,4 @@
-//! Every node is stopped in order and started again while applications go on.
+//! Tests a rolling restart of all nodes while applications keep sending requests.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,11 +12,12 @@ use crate::harness::{Cluster, eventually};
 const REGIONS: [&str; 3] = ["eu", "us", "ap"];
 const NODES_PER_REGION: u16 = 3;
 const USERS_PER_REGION: usize = 4;
-/// Each user makes four calls in this time: together a thousand a second.
+/// The interval in which each user sends four requests. All users together send about 1,000 requests per
+/// second.
 const ROUND: Duration = Duration::from_millis(50);
 const PATIENCE_MS: u32 = 30_000;
 
-/// What one user has done and what of it has failed.
+/// The request counts, created sessions and failures of one simulated user.
 struct Tally {
     id: SessionId,
     calls: usize,
@@ -32,8 +33,9 @@ impl Tally {
     }
 }
 
-/// Calls at a steady rate until told to stop. The writes wait for the disk, so that some are under
-/// way at most times.
+/// Sends requests at a steady rate until `stop` is set.
+///
+/// The updates wait for an fsync, so that some writes are almost always in flight.
 async fn visit(client: Client, id: SessionId, stop: &AtomicBool) -> Tally {
     let mut tally = Tally { id, calls: 0, visits: 0, made: Vec::new(), failed: Vec::new() };
     let id = tally.id.clone();
@@ -62,7 +64,7 @@ async fn a_rolling_restart_of_nine_nodes_fails_no_call_and_no_write_comes_twice(
     let eu = cluster.client("eu").await;
     let mut users = JoinSet::new();
     for region in REGIONS {
-        // No call has to be given up here, however busy the machine is.
+        // Use timeouts so long that no request times out, even on a busy machine.
         let mut config = cluster.config(region);
         (config.attempt_timeout_ms, config.request_timeout_ms) = (PATIENCE_MS, PATIENCE_MS);
         let client = Client::connect(config).await.unwrap();

@@ -1,4 +1,4 @@
-//! Ids that are replaced, in several regions.
+//! Tests session ID rotation across regions.
 
 use futures::future::join_all;
 use sojourn_client::{Auth, Changes, Client, Consistency, Error, SessionId, WatchKind};
@@ -11,14 +11,14 @@ use tonic_types::StatusExt;
 
 use crate::harness::{Cluster, PATIENCE, eventually};
 
-/// As long as a slow machine needs for what should happen within it.
+/// A grace period that is long enough for a slow machine to finish the steps that must happen within it.
 const GRACE_MS: u32 = 20_000;
 
 fn login() -> Changes {
     Changes::new().auth(Auth::new("ada").method("pwd"))
 }
 
-/// A session that every replica has.
+/// Creates a session and waits until all replicas have it.
 async fn make(client: &Client, changes: Changes) -> SessionId {
     client.create("shop").changes(changes).consistency(Consistency::All).await.unwrap().id
 }
@@ -31,7 +31,7 @@ async fn is_dead(client: &Client, id: &SessionId) -> bool {
     matches!(client.get("shop", id).await, Err(Error::Rotated(_)))
 }
 
-/// Every call by an id that is accepted no more is refused, and none has an effect.
+/// Asserts that every operation with the invalidated `id` fails with `Error::Rotated`.
 async fn every_call_is_refused(client: &Client, id: &SessionId) {
     let refused = |error: Error| assert!(matches!(error, Error::Rotated(_)), "{error:?}");
     refused(client.get("shop", id).await.unwrap_err());
@@ -58,7 +58,7 @@ async fn a_login_kills_the_old_id_at_once_and_keeps_what_was_written_elsewhere_m
         eu.rotate("shop", &old).changes(login().set("theme", "dark")).return_session().await.unwrap();
     assert_eq!(rotated.session.as_ref().unwrap().principal(), Some("ada"));
     every_call_is_refused(eu, &old).await;
-    // A region that cannot know of it goes on.
+    // A region that has not received the rotation still accepts the old ID.
     us.update("shop", &old, Changes::new().set("us", "yes").add("n", 1)).await.unwrap();
     let in_us =
         GetRequest { namespace: "shop".into(), session_id: rotated.id.reveal().into(), options: None };
@@ -117,7 +117,7 @@ async fn a_routine_rotation_serves_both_ids_until_the_grace_ends() {
     })
     .await;
 
-    // A logout works by an alias, too.
+    // An old ID can also revoke the session during its grace period.
     let ended = eu.rotate("shop", &other).grace_ms(600_000).await.unwrap();
     eu.revoke("shop", &other, "logout").await.unwrap();
     assert!(matches!(eu.get("shop", &ended.id).await, Err(Error::Revoked(_))));
@@ -129,14 +129,15 @@ async fn a_routine_rotation_serves_both_ids_until_the_grace_ends() {
     every_call_is_refused(&eu, &old).await;
 }
 
-/// Pain 7 of users of other stores: rotating ids races, and a user signs in 19 times in two hours.
+/// Guards against a known failure of other session stores, in which racing rotations made a user log in 19
+/// times in two hours.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pain_7_parallel_rotations_end_in_one_session() {
     let cluster = Cluster::up("eu,us,ap", 1);
     let clients = [cluster.client("eu").await, cluster.client("us").await, cluster.client("ap").await];
     let [eu, us, _] = &clients;
 
-    // In one region one of them rotates, and all others learn that it did.
+    // Within a region, exactly one rotation succeeds, and the others fail with `AlreadyRotated`.
     let first = make(eu, Changes::new()).await;
     let raced = join_all((0..16).map(|_| async { eu.rotate("shop", &first).grace_ms(GRACE_MS).await })).await;
     let (made, refused): (Vec<_>, Vec<_>) = raced.into_iter().partition(Result::is_ok);
@@ -147,7 +148,7 @@ async fn pain_7_parallel_rotations_end_in_one_session() {
         client.get("shop", &made.id).after(&made.token).await.unwrap();
     }
 
-    // In two regions that are cut off from each other both rotate; one holds when they meet.
+    // During a network partition, both regions rotate. One of the new IDs wins when the partition heals.
     cluster.isolate("eu");
     let in_eu = eu.rotate("shop", &made.id).changes(Changes::new().set("eu", "yes")).grace_ms(600_000).await;
     let in_us = us.rotate("shop", &made.id).changes(Changes::new().set("us", "yes")).grace_ms(600_000).await;
@@ -163,10 +164,10 @@ async fn pain_7_parallel_rotations_end_in_one_session() {
         }
         current.push((is_current(client, &ids[0]).await, is_current(client, &ids[1]).await));
     }
-    // The later one holds; the other is served until its grace ends.
+    // The later rotation wins. The other ID is accepted until its grace period ends.
     assert_eq!(current, [(false, true); 3]);
 
-    // A login beats a routine rotation, though that came later.
+    // A login wins over a concurrent routine rotation, even a later one.
     cluster.isolate("eu");
     let login = eu.rotate("shop", &ids[1]).changes(login()).await.unwrap();
     let routine = us.rotate("shop", &ids[1]).grace_ms(600_000).await.unwrap();
@@ -187,7 +188,7 @@ async fn the_use_of_an_old_id_is_told_and_explained() {
     let cluster = Cluster::up("eu,us,ap", 1);
     let (eu, us) = (cluster.client("eu").await, cluster.client("us").await);
     let mut old = make(&eu, Changes::new()).await;
-    // A command line takes that for an option.
+    // The CLI would parse an ID that starts with `-` as an option.
     while old.reveal().starts_with('-') {
         old = make(&eu, Changes::new()).await;
     }
@@ -223,7 +224,7 @@ async fn the_use_of_an_old_id_is_told_and_explained() {
         status["nodes"].as_array().unwrap().iter().map(|node| node["replays_total"].as_u64().unwrap());
     assert!(replays.sum::<u64>() >= 11, "each use counts: {status}");
 
-    // The command line rotates, and shows neither id where it should not.
+    // Rotate through the CLI, and check that neither the explanation nor the log reveals a session ID.
     let rotate = ["session", "rotate", rotated.id.reveal(), "--namespace", "shop", "--grace", "0s"];
     let answer: serde_json::Value = serde_json::from_slice(&cluster.sojourn(&rotate).stdout).unwrap();
     let newest = SessionId::new(answer["session_id"].as_str().unwrap());

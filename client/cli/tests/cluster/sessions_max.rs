@@ -1,4 +1,7 @@
-//! The limit of a principal's sessions: who it ends stays ended, and what is over takes no place.
+//! Tests the limit on a principal's sessions (`sessions_max`).
+//!
+//! A session that the limit revoked stays revoked, and sessions that have ended do not count toward the
+//! limit.
 
 use sojourn_client::directory_types::Policy;
 use sojourn_client::{Auth, Changes, Client, Created, Error};
@@ -15,7 +18,7 @@ async fn log_in(client: &Client, principal: &str, device: &str) -> Created {
     client.create("shop").changes(of(principal, device)).await.unwrap()
 }
 
-/// One that lapses soon.
+/// Logs in to a new session that expires after `SHORT_IDLE_TIMEOUT_MS` without a touch.
 async fn log_in_shortly(client: &Client, principal: &str, device: &str) -> Created {
     client.create("shop").idle_timeout_ms(IDLE_MS).changes(of(principal, device)).await.unwrap()
 }
@@ -63,8 +66,9 @@ async fn whom_the_limit_has_ended_does_not_come_back() {
     log_in(&eu, "bob", "4").await;
     cluster.heal();
 
-    // No side has ended these two, only both together: of Ada's the session is asked for, of
-    // Bob's the list, and another one is ended. Then the limit is raised.
+    // Neither side revoked the two victims; they exceed the limit only after the sides merge. For Ada, read
+    // the session. For Bob, list the sessions and revoke another one. Then raise the limit, which must not
+    // revive either victim.
     eventually("both sides are known", || is_revoked(&ap, &victims[0])).await;
     eventually("the newest two stay", || async { devices(&ap, "bob").await == ["4", "3"] }).await;
     let newest = ap.list_sessions("shop", "bob").await.unwrap().remove(0).session_ref;
@@ -93,7 +97,7 @@ async fn sessions_that_are_over_take_no_place() {
         eventually("us has it", || is_live(&us, &session)).await;
         eventually("it has lapsed", || has_lapsed(&us, &session)).await;
     }
-    // Neither is refused for the two that lapsed.
+    // Both logins succeed, because the two expired sessions do not count.
     for device in ["3", "4"] {
         log_in(&us, "ada", device).await;
     }
@@ -126,7 +130,7 @@ async fn tokens_carry_a_session_to_a_logout_everywhere_and_the_logout_to_a_read(
         let kept = log_in(&us, &principal, "kept").await;
         let ended = log_in(&us, &principal, "ended").await;
         us.get("shop", &ended.id).after(&kept.token).await.unwrap();
-        // Made elsewhere a moment ago: the tokens let the other region wait for both.
+        // Both sessions were just created in `us`. The causal tokens make `eu` wait for them.
         eu.get("shop", &ended.id).after(&ended.token).await.unwrap();
         let out = eu.end_all_sessions("shop", &principal).keep(&kept.id).after(&kept.token).await.unwrap();
         let read = us.get("shop", &ended.id).after(&out.receipt.token).await;

@@ -1,4 +1,4 @@
-//! A node that goes silent without breaking its connections, as behind a cut.
+//! Tests a node that stops responding without closing its connections, as in a network partition.
 
 use std::future::IntoFuture;
 use std::process::Command;
@@ -9,10 +9,11 @@ use sojourn_client::{Changes, Client};
 
 use crate::harness::{Cluster, PATIENCE};
 
-/// Far longer than the test may take: nobody is given up here.
+/// A timeout far longer than the test, so that no request fails over because it timed out.
 const NEVER_MS: u32 = 10 * 60 * 1_000;
 
-/// Of the client library: five seconds until the ping, five for the answer.
+/// How long the client library takes to detect a dead connection: five seconds until it pings, plus five for
+/// the response.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 fn signal(cluster: &Cluster, node: &str, signal: &str) {
@@ -35,7 +36,8 @@ async fn a_silent_node_holds_up_no_call_that_another_one_can_answer() {
         ids.push(client.create("shop").await.unwrap().id);
     }
     signal(&cluster, "eu-2", "-STOP");
-    // A connection that answers no ping for so long is given up, and its calls are made elsewhere anyway.
+    // The reads must finish before `PING_TIMEOUT`, after which the client would drop the connection and fail
+    // over anyway.
     let reads = join_all(ids.iter().map(|id| client.get("shop", id).into_future()));
     let read = tokio::time::timeout(PING_TIMEOUT - Duration::from_secs(2), reads).await;
     if read.is_err() {
@@ -47,7 +49,8 @@ async fn a_silent_node_holds_up_no_call_that_another_one_can_answer() {
             client.touch("shop", id).await.unwrap();
             client.create("shop").await.unwrap();
         }
-        // By now it is known who is silent, and what may not be made twice is not made there.
+        // By now the client knows that the node is unresponsive, and sends it no writes that are unsafe to
+        // retry.
         for id in &ids {
             client.update("shop", id, Changes::new().add("visits", 1)).await.unwrap();
         }
@@ -64,7 +67,7 @@ async fn a_node_that_waits_for_others_is_not_taken_for_silent() {
     let own = eu.create("shop").await.unwrap().replica_id;
     cluster.isolate("eu");
     let elsewhere = us.create("shop").await.unwrap().id;
-    // Before eu says what it does not know it waits for us, which this client can reach.
+    // The `eu` node waits for its lookup in `us` before it responds. The client can reach `us` directly.
     eu.get("shop", &elsewhere).await.unwrap();
     assert_eq!(eu.create("shop").await.unwrap().replica_id, own, "its own region answers");
 }

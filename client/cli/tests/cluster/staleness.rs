@@ -1,4 +1,4 @@
-//! Reads that say how old the revocations are that they go by, and refuse old ones.
+//! Tests reads that report their revocation lag, and reads that fail if the lag exceeds a bound.
 
 use std::time::Instant;
 
@@ -13,7 +13,9 @@ async fn bounded(client: &Client, session: &Created) -> Result<u64, Error> {
     Ok(read.revocations_staleness_ms.values().map(|age_ms| age_ms.unwrap()).max().unwrap())
 }
 
-/// Whether the region's own node knows of all: a bounded read may be served by another one.
+/// Returns whether the client's local node reports a revocation lag for all three regions.
+///
+/// This uses an unbounded read, because a bounded read may fail over to another region.
 async fn knows_all(client: &Client, session: &Created) -> bool {
     let read = client.get("shop", &session.id).report_revocations_staleness().await;
     let figures = read.map(|read| read.revocations_staleness_ms).unwrap_or_default();

@@ -1,14 +1,14 @@
-//! What the command line shows people of what users and applications wrote.
+//! Tests that the CLI escapes terminal control sequences in data that users and applications wrote.
 
 use sojourn_client::{Auth, Changes, Value};
 
 use crate::harness::{Cluster, PATIENCE};
 
-/// Clears the screen, begins a line of its own, colours it by a control of one character, and
-/// turns what follows around.
+/// Text that attacks a terminal: it clears the screen, starts a forged line, sets a color with a C1 control
+/// character, and reverses the text direction.
 const HOSTILE: &str = "a\u{1b}[2J\r\nFORGED\u{9b}31m\u{202e}\u{7}b";
 
-/// As the terminal may get it.
+/// The escaped form of `HOSTILE_TEXT`, which is safe to print.
 const SHOWN: &str = r"a\u{1b}[2J\r\nFORGED\u{9b}31m\u{202e}\u{7}b";
 
 #[track_caller]
@@ -51,7 +51,8 @@ async fn what_users_wrote_draws_nothing_on_a_terminal() {
         cluster.shown(&["session", "revoke", ended.reveal()]);
         watched.join().unwrap()
     });
-    // Principal, attribute and value, counter, set and member; then the principal again.
+    // The text appears as the principal, attribute name, attribute value, counter, set and member, and again
+    // as the principal of the second event.
     draws_nothing("watch", &watched, 7);
     let got = cluster.shown(&["session", "get", id.reveal()]);
     draws_nothing("session get", &got, 8);

@@ -1,5 +1,7 @@
-//! Causal tokens: what a caller has seen in one region it sees in every other one, or is
-//! told in time that it is not there yet.
+//! Tests causal tokens.
+//!
+//! A request with a token sees the token's writes in every region, or fails with `NOT_YET` before its
+//! deadline.
 
 use sojourn_client::{CausalToken, Changes, Created, Error, SessionId};
 use sojourn_proto::session::v1::pipeline_call::Call;
@@ -11,10 +13,10 @@ use tonic::transport::Channel;
 use crate::harness::Cluster;
 use crate::raw;
 
-/// More than the token of a partition takes that three nodes write to.
+/// An upper bound on the size of a causal token for a partition that three nodes write to.
 const TOKEN_BYTES_MAX: usize = 64;
 
-/// One node, without a client that would ask another one instead.
+/// A raw gRPC connection to one node. Unlike a client, it never fails over to another node.
 struct Node(SessionServiceClient<Channel>);
 
 impl Node {
@@ -46,7 +48,7 @@ impl Node {
         self.call(Call::Touch(touch)).await.map(drop)
     }
 
-    /// The answer, or the reason why there is none within a third of a second.
+    /// Sends a request with a 300 ms timeout, and returns the reply or the error reason.
     async fn call(&mut self, call: Call) -> Result<Reply, String> {
         match raw::pipelined(&self.0, call, 300).await.unwrap() {
             Reply::Error(error) => Err(error.reason),
@@ -59,7 +61,7 @@ fn wire(token: &CausalToken) -> bytes::Bytes {
     token.as_bytes().to_vec().into()
 }
 
-/// A token that names the hundredth write after the one it was given for.
+/// Forges a token that refers to the 100th write after the one that `token` refers to.
 fn forged(token: &CausalToken) -> CausalToken {
     let mut bytes = token.as_bytes().to_vec();
     *bytes.last_mut().unwrap() += 100;
@@ -88,7 +90,7 @@ async fn a_region_that_is_cut_off_says_not_yet_and_waits_once_it_is_back() {
     cluster.heal();
     let read = us.get("shop", &id).after(&written).timeout_ms(30_000).await.unwrap();
     assert_eq!(read.session.text("step"), Some("paid"));
-    // What was read names what it has seen: no region goes back behind it.
+    // A read also returns a token, so that a later read in any region is at least as new (monotonic reads).
     let later =
         cluster.client("ap").await.get("shop", &id).after(&read.token).timeout_ms(30_000).await.unwrap();
     assert_eq!(later.session.text("step"), Some("paid"));

@@ -1,4 +1,4 @@
-//! `tower-sessions` as applications use it: its own layer, over real nodes.
+//! Tests the session layer of `tower-sessions` with `SojournStore` against real nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ use crate::harness::{Cluster, eventually};
 
 const HOUR_MS: u64 = 3_600_000;
 
-/// Where requests wait for the test, after they have saved their session.
+/// Pauses a request at its `wait` step until the test releases it.
 #[derive(Clone)]
 struct Gate {
     arrived: Arc<Semaphore>,
@@ -56,7 +56,10 @@ fn failed(error: tower_sessions::session::Error) -> (StatusCode, String) {
     (status, error.to_string())
 }
 
-/// Saves a value at once, and takes it back if the session cannot hold it: the layer would try again.
+/// Inserts a value of the given size and saves the session immediately.
+///
+/// If the save fails, this restores the previous value, because the layer would otherwise try to save it
+/// again.
 async fn store(session: &Session, name: &str, bytes: usize) -> Result<(), (StatusCode, String)> {
     let before = session.insert_value(name, "x".repeat(bytes).into()).await.map_err(failed)?;
     let Err(error) = session.save().await else { return Ok(()) };
@@ -67,7 +70,8 @@ async fn store(session: &Session, name: &str, bytes: usize) -> Result<(), (Statu
     Err(failed(error))
 }
 
-/// Carries out the steps that stand in the path, one after the other.
+/// Runs the session operations that the request path lists, in order, and responds with the values that they
+/// read.
 async fn act(session: Session, State(gate): State<Gate>, Path(steps): Path<String>) -> Answer {
     let mut said = String::new();
     for step in steps.split('/') {
@@ -101,7 +105,7 @@ fn routes(gate: &Gate) -> Router {
     Router::new().route("/{*steps}", get(act)).with_state(gate.clone())
 }
 
-/// The three lines of the documentation.
+/// Builds the test application with the three-line setup that the documentation shows.
 fn shop(client: &Client) -> (Router, Gate) {
     let gate = Gate::new();
     let sessions = SessionManagerLayer::new(SojournStore::new(client.clone(), "shop"));
@@ -122,7 +126,7 @@ async fn held(client: &Client, browser: &Browser) -> Option<Held> {
     }
 }
 
-/// How long the session lasts after its last use, in seconds.
+/// Returns the time from the session's last use to its expiry, in seconds.
 async fn lasts_s(client: &Client, browser: &Browser) -> u64 {
     let held = held(client, browser).await.expect("a live session");
     (held.expires_at_ms - held.last_seen_ms).div_ceil(1_000)
@@ -138,7 +142,7 @@ async fn a_late_save_brings_no_old_value_back() {
         ("/remove:cart/save/wait", "bread"),
         ("/clear/set:theme:dark/save/wait", "bread"),
         ("/set:cart:tea/save/set:cart:rice/save/wait", "bread"),
-        // What is changed after the first save is the request's own.
+        // A change after the first save is a new write by the slow request, so it wins.
         ("/set:cart:tea/save/wait/set:cart:rice", "rice"),
         ("/set:cart:tea/save/wait/remove:cart", "-"),
     ] {
@@ -179,7 +183,7 @@ async fn requests_of_one_session_at_the_same_time_do_not_undo_each_other() {
         slow.push(tokio::spawn(browser.send(&app, &steps)));
         gate.arrival().await;
     }
-    // One is given up by its browser in between.
+    // Cancel one request midway, as a disconnecting browser would.
     slow.remove(3).abort();
     said(&mut browser, &app, "/set:cart:bread").await;
     gate.open.add_permits(slow.len());
@@ -274,7 +278,7 @@ async fn the_cookie_says_how_long_the_session_lasts() {
     assert!(!answer.set_cookie.unwrap().contains("Max-Age"), "it goes with the browser");
 }
 
-/// A clock that is an hour ahead.
+/// A clock whose wall time is one hour ahead of the system clock.
 struct Ahead(SystemClock);
 
 impl Clock for Ahead {

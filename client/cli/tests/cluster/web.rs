@@ -1,4 +1,4 @@
-//! The web layer over real nodes: one application, run in two regions.
+//! Tests the web layer against real nodes, with one application deployed in two regions.
 
 use axum::Router;
 use axum::http::StatusCode;
@@ -14,7 +14,7 @@ use crate::harness::{Cluster, eventually};
 fn site(client: &Client, mode: CookieMode) -> (Router, Gate) {
     let mut config = SessionConfig::new("shop");
     config.cookie.mode = mode;
-    // A token is waited for as long as a slow machine needs.
+    // Wait for a causal token long enough even for a slow machine.
     config.token_wait_ms = 10_000;
     app(SessionLayer::new(client.clone(), config).unwrap())
 }
@@ -35,7 +35,7 @@ async fn a_user_who_lands_in_another_region_reads_his_own_writes() {
     let before = browser.clone();
     assert_eq!(browser.ask(&in_eu, "/login/ada").await.body, "welcome ada");
 
-    // No waiting here: the token in the cookie does it.
+    // The test need not wait for replication, because the causal token in the cookie makes each request wait.
     for visit in 1..=5 {
         for app in [&in_us, &in_eu] {
             assert_eq!(browser.ask(app, "/whoami").await.body, "ada");
@@ -161,7 +161,7 @@ async fn a_made_up_id_is_a_new_visitor_and_is_never_adopted() {
     let client = cluster.client("eu").await;
     let (app, _) = site(&client, CookieMode::Plain);
     let made_up = "B".repeat(42) + "A";
-    // With and without a token that is none.
+    // Try the unknown ID with and without an invalid causal token, and then a malformed ID.
     for value in [made_up.clone(), format!("{made_up}.AAAA"), "short".to_owned()] {
         let mut browser = Browser { cookie: Some(format!("__Host-session={value}")) };
         assert_eq!(browser.ask(&app, "/whoami").await.body, "nobody");
@@ -241,7 +241,7 @@ async fn a_value_beyond_the_limits_is_no_fault_of_the_cluster() {
     assert_eq!(browser.ask(&app, "/whoami").await.body, "ada");
 }
 
-/// By the nodes' clock an application tells how long ago something was, whatever its own says.
+/// The node's time lets an application compute the age of an event even if its own clock is wrong.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn answers_tell_the_nodes_time() {
     let cluster = Cluster::up("eu", 1);
@@ -283,7 +283,7 @@ async fn what_needs_a_strong_and_recent_login_asks_for_one() {
         browser.ask(&site, login).await;
         let paid = browser.ask(&site, "/pay").await;
         assert_eq!(paid.body == "ada pays", missing.is_none(), "{login}: {}", paid.body);
-        // The same by the client library alone.
+        // The client library makes the same check without the web layer.
         let read = eu.get("shop", &browser.id()).recent_login(2, std::time::Duration::from_secs(600)).await;
         match (read, missing) {
             (Ok(_), None) => {}

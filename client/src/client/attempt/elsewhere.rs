@@ -1,4 +1,4 @@
-//! A session that a region cannot know while it is cut off: a node elsewhere may.
+//! Falls back to another region when a node cannot look up a session because of a network partition.
 
 use std::sync::Arc;
 
@@ -10,11 +10,11 @@ use crate::error::Error;
 use crate::next_node::Problem;
 
 impl Search<'_> {
-    /// Asks a node of the regions that could not be asked by the one that answered with `error`, if
-    /// one is thought to be up. What it says is the better answer, unless it says nothing.
+    /// Resends the request to a healthy node in a region that the responding node could not reach. Returns
+    /// the original `error` if there is no such node, or if that attempt fails with a retryable error.
     ///
-    /// This is a second opinion on an answer, and not the way from a node that failed to the next one: it
-    /// ends the call.
+    /// This is one extra attempt after a final response, and not a failover. Any error that it returns is
+    /// final.
     pub(super) async fn ask_elsewhere(&self, error: Error) -> Result<Reply, Problem> {
         let Some(node) = self.who_may_know(&error) else { return Err(Problem::Final(error)) };
         self.inner.ask(&node, None, &self.call, self.settings).await.map_err(|problem| match problem {

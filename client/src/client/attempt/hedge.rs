@@ -1,4 +1,4 @@
-//! A node that has gone silent is not waited for alone.
+//! Hedged requests: if a node becomes unresponsive, the request is also sent to a second node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +12,12 @@ use crate::client::{Inner, Settings};
 use crate::next_node::Problem;
 use crate::runtime;
 
-/// How long a call waits before its node is asked for a sign of life, and for how long that may take.
+/// The delay before each liveness probe of a slow node. It is also the probe's timeout.
 const SUSPICION: Duration = Duration::from_millis(125);
 
 impl Inner {
-    /// One attempt at `node`. If the node gives no sign of life, `other` is asked, too, and the first answer
-    /// holds: only for calls that may be made twice.
+    /// Makes one attempt at `node`. If that node becomes unresponsive, also sends the request to `other` and
+    /// returns the first final response. The request must be safe to execute twice.
     pub(super) async fn ask_either(
         &self,
         node: &Node,
@@ -43,7 +43,7 @@ impl Inner {
             outcome = &mut second => match outcome {
                 Err(Problem::NotDone(_) | Problem::Unknown(..)) => first.await,
                 answer => {
-                    // Calls that may not be made twice should not find out for themselves.
+                    // Mark the first node as failed, so that requests that cannot be hedged avoid it too.
                     node.health.failed(self.since_start(), 0);
                     answer
                 }
@@ -51,8 +51,10 @@ impl Inner {
         }
     }
 
-    /// Ends once a node gives no sign of life. A call may rightly take longer, as while the node asks other
-    /// regions about a session; reading no session takes no time.
+    /// Completes when `node` fails a liveness probe.
+    ///
+    /// A slow request does not prove that the node is down, because the node may be looking the session up in
+    /// other regions. The probe is an empty batch read, which a live node answers immediately.
     async fn silence(&self, node: &Node) {
         loop {
             tokio::time::sleep(SUSPICION).await;

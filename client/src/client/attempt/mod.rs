@@ -1,4 +1,5 @@
-//! One call over the streams: the node of each attempt, and what its outcome means.
+//! Sends one request over the pipeline streams: chooses the node for each attempt, and classifies the
+//! outcome.
 
 mod elsewhere;
 mod hedge;
@@ -20,32 +21,34 @@ use crate::pipeline::Failure;
 use crate::routing::Place;
 use crate::runtime;
 
-/// A node is told to answer up to this much before the client stops waiting,
-/// so that its own, more telling error arrives.
+/// The maximum amount by which the node's timeout is shorter than the client's, in milliseconds. The margin
+/// lets the node's more informative error arrive before the client gives up.
 const ANSWER_MARGIN_MS_MAX: u128 = 50;
 
-/// A call on its way through the nodes.
+/// A request and the failover state that it keeps between attempts.
 struct Search<'c> {
     inner: &'c Inner,
     place: Place,
     call: Call,
     settings: Settings,
+    /// True if the request may be retried at another node after an unknown outcome.
     is_repeatable: bool,
     routes: Arc<Routes>,
     spread: usize,
-    /// Nodes of `routes`, by their index, that have been asked.
+    /// The indexes in `routes` of the nodes that have already been tried.
     tried: Vec<usize>,
     pinned: Option<Pinned>,
 }
 
-/// The only node that can say what came of a write: its idempotency key is known to no other one.
+/// The node that must receive all retries of a write with an unknown outcome. No other node knows the write's
+/// idempotency key.
 struct Pinned {
     node: Arc<Node>,
     incarnation: Option<u32>,
 }
 
 impl Client {
-    /// Makes a call at the best node, and at others as far as the first one is at fault.
+    /// Sends a request to the preferred node for `target`, and retries or fails over if that node fails.
     pub(crate) async fn call(&self, place: Place, call: Call, settings: Settings) -> Result<Reply, Error> {
         let inner = &*self.inner;
         let limits = Limits {
@@ -93,6 +96,8 @@ impl Attempts for Search<'_> {
             Err(Problem::Final(error)) if self.pinned.is_none() => self.ask_elsewhere(error).await,
             Err(Problem::Unknown(error, _)) if self.is_repeatable => Err(Problem::of(error)),
             Err(Problem::Unknown(doubt, incarnation)) => {
+                // The write may have been applied, and another node would apply it a second time. Send all
+                // further attempts to this node.
                 self.pinned = Some(Pinned { node, incarnation });
                 Err(Problem::Unknown(doubt, incarnation))
             }
@@ -102,8 +107,11 @@ impl Attempts for Search<'_> {
 }
 
 impl Search<'_> {
-    /// Nodes have other indexes in a new layout. A pinned one that has another address by now has started
-    /// anew, so it is not looked for.
+    /// Switches to the latest layout. Clears `tried_nodes` if the layout has changed, because node indexes
+    /// differ between layouts.
+    ///
+    /// The pinned node is not looked up again. If its address has changed, it has restarted and cannot
+    /// recognize the write.
     fn take_newest_layout(&mut self) {
         let newest = self.inner.routes();
         if !Arc::ptr_eq(&newest, &self.routes) {
@@ -111,14 +119,15 @@ impl Search<'_> {
         }
     }
 
-    /// The best node that has not been asked.
+    /// Returns the most preferred node that has not been tried. If all nodes have been tried, returns the
+    /// most preferred one again.
     fn next(&self) -> Option<(usize, Arc<Node>)> {
         let failures = |node: &Node| node.health.failures(self.is_repeatable, || self.inner.since_start());
         let (index, node) = self.routes.choose(self.place, self.spread, &self.tried, failures)?;
         Some((index, Arc::clone(node)))
     }
 
-    /// Whether another node is asked as soon as the first one seems to be silent.
+    /// Returns true if the request may also be sent to a second node when the first seems unresponsive.
     fn is_hedged(&self) -> bool {
         is_harmless_twice(&self.call)
             && self.settings.is_local
@@ -128,7 +137,8 @@ impl Search<'_> {
 }
 
 impl Inner {
-    /// One attempt at one node, or at one certain start of it.
+    /// Makes one attempt at `node`, and updates the node's health. If `required_incarnation` is set, the
+    /// request is sent only to that incarnation of the node.
     async fn ask(
         &self,
         node: &Node,
@@ -162,7 +172,7 @@ impl Inner {
             Failure::Unknown(error) if is_write(call) => Problem::in_doubt(error, pipeline.incarnation()),
             Failure::Unknown(error) | Failure::NotDone(error) => Problem::of(error),
         };
-        // A node that answers others is slow with this call, not down.
+        // If the node responded to other requests in the meantime, it is slow on this request but not down.
         let silent = pipeline.is_closed() || pipeline.answers() == before;
         if silent && !matches!(problem, Problem::Final(_)) {
             node.health.failed(self.since_start(), 0);
@@ -170,7 +180,8 @@ impl Inner {
         Err(problem)
     }
 
-    /// When to stop waiting for an attempt, and what the node is told.
+    /// Returns the client's deadline for one attempt, and the slightly shorter timeout to send to the node,
+    /// in milliseconds.
     fn attempt_window(&self, settings: Settings) -> (Instant, u32) {
         let now = runtime::now();
         let whole = settings.deadline.saturating_duration_since(now);
@@ -178,7 +189,7 @@ impl Inner {
         let window = if settings.waits { whole } else { whole.min(attempt) };
         let window_ms = window.as_millis();
         let told_ms = window_ms - (window_ms / 10).min(ANSWER_MARGIN_MS_MAX);
-        // 0 would mean the node's default.
+        // Send at least 1, because 0 selects the node's default timeout.
         (now + window, u32::try_from(told_ms).unwrap_or(u32::MAX).max(1))
     }
 }
@@ -187,12 +198,13 @@ fn is_write(call: &Call) -> bool {
     !matches!(call, Call::Get(_) | Call::BatchGet(_) | Call::Receipt(_))
 }
 
-/// Whether other calls would fare no better at this node for now.
+/// Returns true if the error shows that the node cannot currently serve other requests either.
 fn is_about_the_node(error: &Error) -> bool {
     matches!(error.reason(), "NOT_READY" | "OVERLOADED" | "STORE_FAILED")
 }
 
-/// A login alone: made twice it is the same one, under the same id.
+/// Returns true if `changes` modifies no attributes, counters or sets. It may contain a login, because a
+/// repeated login has the same effect and yields the same ID.
 fn changes_no_content(changes: &Changes) -> bool {
     let Changes { set_attributes, remove_attributes, add_counters, change_sets, .. } = changes;
     set_attributes.is_empty()
@@ -201,8 +213,10 @@ fn changes_no_content(changes: &Changes) -> bool {
         && change_sets.is_empty()
 }
 
-/// Whether a call may be made at two nodes at once. Not a login: of a principal's sessions a second one may
-/// end the first, where a policy limits their number.
+/// Returns true if a request may be sent to two nodes concurrently.
+///
+/// Logins are excluded. If a policy limits the number of sessions per principal, the duplicate could revoke
+/// the first session.
 fn is_harmless_twice(call: &Call) -> bool {
     match call {
         Call::Create(create) => {
@@ -214,9 +228,10 @@ fn is_harmless_twice(call: &Call) -> bool {
     }
 }
 
-/// Idempotency keys are known to the node that did the write, not to the
-/// others. So a write whose outcome is unknown goes elsewhere only if doing it
-/// twice is the same as once. A second `Create` makes a session of its own.
+/// Returns true if a request with an unknown outcome may be retried at another node.
+///
+/// Only the node that applied a write knows its idempotency key, so the write itself must be idempotent. A
+/// repeated `Create` with a generated ID is harmless, because it creates a separate session.
 fn may_be_repeated_elsewhere(call: &Call) -> bool {
     match call {
         Call::Get(_) | Call::BatchGet(_) | Call::Touch(_) | Call::Revoke(_) | Call::Receipt(_) => true,

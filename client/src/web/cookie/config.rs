@@ -1,17 +1,19 @@
-//! How the cookie is set.
+//! The session cookie's configuration and its validation.
 
 use super::keys::CookieKeys;
 use crate::config::{ConfigError, check};
 
-/// Browsers keep no cookie for longer (RFC 6265bis).
+/// The longest `Max-Age` that browsers honor, in seconds: 400 days (RFC 6265bis).
 const MAX_AGE_S_MAX: u32 = 400 * 24 * 60 * 60;
 const NAME_BYTES_MAX: usize = 128;
 const PATH_BYTES_MAX: usize = 256;
 const DOMAIN_BYTES_MAX: usize = 253;
-/// A browser drops a cookie that breaks the promise of its name, without a word.
+/// The name prefix that binds a cookie to one host. Browsers silently drop a cookie that violates the
+/// requirements of its prefix.
 const HOST_PREFIX: &str = "__Host-";
 const SECURE_PREFIX: &str = "__Secure-";
-/// With the longest name, path and domain, an encrypted cookie stays below the 4 096 bytes of RFC 6265.
+/// The upper limit for `token_bytes_max`. It keeps an encrypted cookie within the 4,096 bytes of RFC 6265,
+/// even with the longest name, path and domain.
 const TOKEN_BYTES_MAX: usize = 1_024;
 
 /// The cookie's `SameSite` attribute, which controls whether browsers send it with cross-site requests.
@@ -142,7 +144,7 @@ impl CookieConfig {
     }
 }
 
-/// A token of RFC 9110.
+/// Returns true if `text` is a token as defined by RFC 9110, which a cookie name must be.
 fn is_token(text: &str) -> bool {
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&byte);
     !text.is_empty() && text.bytes().all(allowed)

@@ -1,5 +1,5 @@
-//! What a cookie says: `<id>` or `<id>.<causal token>`; an id is `<first id>`, or, once it
-//! was rotated, `<first id>~<secret>`.
+//! The cookie's payload, which is `<id>` or `<id>.<causal token>`. After a rotation, the ID has the form
+//! `<original id>~<secret>`.
 
 use std::fmt;
 
@@ -8,24 +8,24 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
 use crate::model::{CausalToken, SessionId};
 
-/// Ids are minted by nodes: 32 random bytes as base64url.
+/// The number of random bytes in a node-generated session ID, before base64url encoding.
 const ID_BYTES: usize = 32;
-/// What a rotation puts behind the first id: 16 random bytes as base64url.
+/// The number of random bytes that a rotation appends to the original ID, before base64url encoding.
 const SECRET_BYTES: usize = 16;
 const SECRET_SEPARATOR: char = '~';
 const SEPARATOR: char = '.';
 
-/// A session and what its user has seen of it.
+/// The session ID and causal token that a cookie carries.
 #[derive(Clone, PartialEq, Eq)]
 pub(in crate::web) struct Content {
     pub(in crate::web) id: SessionId,
-    /// Empty: nothing is known.
+    /// The causal token for the state that the user has already seen. Empty if the cookie has none.
     pub(in crate::web) token: CausalToken,
 }
 
 impl Content {
-    /// None: this is nothing that [`Content::encode`] writes. A token beyond
-    /// `token_bytes_max` is left out, and with it the wait for what it names.
+    /// Parses the output of [`Content::encode`], and returns `None` for any other text. A causal token larger
+    /// than `token_bytes_max` is dropped, so the read does not wait for it.
     pub(super) fn parse(text: &str, token_bytes_max: usize) -> Option<Self> {
         let (id, token) = text.split_once(SEPARATOR).unwrap_or((text, ""));
         let is_bytes =
@@ -39,7 +39,7 @@ impl Content {
         Some(Self { id: id.into(), token })
     }
 
-    /// The text of a cookie; a token that is too large is left out.
+    /// Encodes the payload as a cookie value. A causal token larger than `token_bytes_max` is omitted.
     pub(super) fn encode(&self, token_bytes_max: usize) -> String {
         let (id, bytes) = (self.id.reveal(), self.token.as_bytes().len());
         if bytes == 0 || bytes > token_bytes_max {

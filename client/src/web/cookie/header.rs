@@ -1,4 +1,4 @@
-//! The headers `Cookie` and `Set-Cookie`.
+//! Parses the `Cookie` header and builds the `Set-Cookie` header.
 
 use cookie::Cookie;
 use cookie::time::Duration;
@@ -7,25 +7,26 @@ use http::header::{COOKIE, HeaderMap, HeaderValue};
 use super::seal::{open, seal};
 use super::{Content, CookieConfig, SameSite};
 
-/// No cookie that this layer sets is longer.
+/// The maximum accepted length of a cookie value, in bytes. This layer never sets a longer one.
 const VALUE_BYTES_MAX: usize = 4_096;
-/// Cookies of the name that are opened in one request: other paths and domains may add their own.
+/// The maximum number of session cookies to decode per request. Other paths and domains can add cookies with
+/// the same name.
 const COOKIES_MAX: usize = 16;
-/// Those of them whose sessions are looked up, if need be: each may cost a read.
+/// The maximum number of session cookies to look up per request. Each lookup may cost a read.
 const CANDIDATES_MAX: usize = 4;
 
-/// A cookie that a request showed.
+/// A well-formed session cookie from a request.
 #[derive(Clone)]
 pub(in crate::web) struct Shown {
     pub(in crate::web) content: Content,
-    /// An older key made it.
+    /// True if the cookie was signed or encrypted with an older key.
     pub(in crate::web) outdated: bool,
 }
 
-/// The cookies of the name that this configuration could have made, one a session, in the
-/// order in which they came.
+/// Returns the request's session cookies that are valid under `config`, in header order and without duplicate
+/// IDs.
 pub(in crate::web) fn read(config: &CookieConfig, headers: &HeaderMap) -> Vec<Shown> {
-    // Another cookie may hold bytes that are no text; that is no reason to lose this one.
+    // Decode lossily, so that invalid UTF-8 in another cookie does not hide the session cookie.
     let lines = headers.get_all(COOKIE).into_iter();
     let lines = lines.map(|line| String::from_utf8_lossy(line.as_bytes()).into_owned());
     let cookies = lines.flat_map(Cookie::split_parse::<String>).filter_map(Result::ok);
@@ -49,8 +50,7 @@ pub(super) fn parse(config: &CookieConfig, value: &str) -> Option<Shown> {
     Some(Shown { content, outdated: opened.outdated })
 }
 
-/// The header that shows a session to the browser. None cannot happen with a
-/// configuration that was checked.
+/// Builds the `Set-Cookie` header value for a session. Never returns `None` for a validated configuration.
 pub(in crate::web) fn set(config: &CookieConfig, content: &Content) -> Option<HeaderValue> {
     let sealed = seal(&config.mode, &config.name, content.encode(config.token_bytes_max))?;
     let mut cookie = base(config, sealed);
@@ -60,7 +60,7 @@ pub(in crate::web) fn set(config: &CookieConfig, content: &Content) -> Option<He
     header(&cookie)
 }
 
-/// The header that makes the browser forget the cookie.
+/// Builds the `Set-Cookie` header value that makes the browser delete the cookie.
 pub(in crate::web) fn removal(config: &CookieConfig) -> Option<HeaderValue> {
     let mut cookie = base(config, String::new());
     cookie.make_removal();
@@ -83,7 +83,7 @@ fn base(config: &CookieConfig, value: String) -> Cookie<'static> {
     }
 }
 
-/// Marked as sensitive, so that no `Debug` of the headers shows it.
+/// Converts a cookie to a header value that is marked as sensitive, so that `Debug` output does not show it.
 fn header(cookie: &Cookie<'_>) -> Option<HeaderValue> {
     let mut value = HeaderValue::from_str(&cookie.to_string()).ok()?;
     value.set_sensitive(true);

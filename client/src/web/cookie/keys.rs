@@ -50,12 +50,12 @@ impl CookieKeys {
         Ok(Self(keys.into()))
     }
 
-    /// The key that makes cookies.
+    /// Returns the newest key, which signs or encrypts new cookies.
     pub(super) fn first(&self) -> Option<&Key> {
         self.0.first()
     }
 
-    /// All keys, the first one first.
+    /// Returns all keys, newest first.
     pub(super) fn all(&self) -> impl Iterator<Item = &Key> {
         self.0.iter()
     }

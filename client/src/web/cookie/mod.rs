@@ -1,4 +1,4 @@
-//! The cookie: what it says, how it is sealed, and how it is sent.
+//! The session cookie: its payload, signing and encryption, and HTTP headers.
 
 mod config;
 mod content;

@@ -1,18 +1,18 @@
-//! Signing and encryption, as the `cookie` crate does them.
+//! Signs, encrypts and verifies cookie values, using the `cookie` crate.
 
 use cookie::{Cookie, CookieJar, Key};
 
 use super::CookieMode;
 use super::keys::CookieKeys;
 
-/// What a sealed text held, and whether it should be sealed anew.
+/// A cookie value that has been verified or decrypted.
 pub(super) struct Opened {
     pub(super) text: String,
-    /// An older key opened it.
+    /// True if the value was signed or encrypted with an older key, so the cookie should be reissued.
     pub(super) outdated: bool,
 }
 
-/// None: not sealed by one of the keys.
+/// Verifies or decrypts a cookie value according to `mode`. Returns `None` if no configured key accepts it.
 pub(super) fn open(mode: &CookieMode, name: &str, sealed: &str) -> Option<Opened> {
     match mode {
         CookieMode::Plain => Some(Opened { text: sealed.to_owned(), outdated: false }),
@@ -38,7 +38,8 @@ fn open_with(
     })
 }
 
-/// None: there is no key, which [`CookieKeys::new`] rules out.
+/// Signs or encrypts a cookie value with the newest key, according to `mode`. Returns `None` only if there is
+/// no key, which [`CookieKeys::new`] rules out.
 pub(super) fn seal(mode: &CookieMode, name: &str, text: String) -> Option<String> {
     let mut jar = CookieJar::new();
     let cookie = Cookie::new(name.to_owned(), text);

@@ -25,7 +25,7 @@ fn content(token: &[u8]) -> Content {
     Content { id: ID.into(), token: CausalToken::from_bytes(token.to_vec()) }
 }
 
-/// The value in the header that sets a cookie.
+/// Returns the cookie value that the `Set-Cookie` header for `payload` contains.
 fn value(config: &CookieConfig, content: &Content) -> String {
     let header = set(config, content).unwrap().to_str().unwrap().to_owned();
     let (pair, _) = header.split_once(';').unwrap();

@@ -1,9 +1,9 @@
-//! Certificates made for one test.
+//! Generates TLS certificates for a test.
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
 use sojourn_client::TlsConfig;
 
-/// A certificate authority.
+/// A self-signed certificate authority (CA) for one test.
 pub(crate) struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
 }
@@ -15,7 +15,8 @@ impl Authority {
         Self { issuer: CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap() }
     }
 
-    /// A certificate, and this authority, for the holder of one URI name.
+    /// Issues a certificate with `uri` as its subject alternative name, and returns it with its key and the
+    /// CA certificate.
     pub(crate) fn issue(&self, uri: &str) -> TlsConfig {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(Vec::new()).unwrap();

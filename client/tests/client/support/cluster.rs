@@ -1,4 +1,4 @@
-//! Nodes, their certificates and their layout.
+//! Assembles a fake cluster: its nodes, their certificates and the partition layout.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,12 +16,12 @@ use super::network::{MemoryNetwork, Secure, acceptor};
 use super::node::{Behaviour, FakeNode, Observed};
 use super::sessions::Sessions;
 
-/// A region and a name; the address is `name:1`.
+/// A node's region and name. The node's address is `name:1`.
 pub(crate) type NodeAt = (&'static str, &'static str);
 
 const PARTITIONS: u32 = 4;
 
-/// A cluster of fake nodes that share their sessions.
+/// A cluster of fake nodes that all share one session store.
 pub(crate) struct Cluster {
     pub(crate) authority: Authority,
     network: MemoryNetwork,
@@ -31,7 +31,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Nodes in their order of preference for every partition.
+    /// Starts the given nodes. Every partition lists them as its replicas, in the given order of preference.
     pub(crate) fn start(nodes: &[NodeAt]) -> Self {
         let (authority, network) = (Authority::new(), MemoryNetwork::default());
         let members: Vec<Member> =
@@ -52,12 +52,13 @@ impl Cluster {
         Self { authority, network, layout, nodes, sessions }
     }
 
-    /// What all nodes hold.
+    /// Returns the session store that all nodes share.
     pub(crate) fn sessions(&self) -> &Sessions {
         &self.sessions
     }
 
-    /// Settings that suit a test: the pauses are short.
+    /// Returns a client configuration that connects to the node `seed`, with a short backoff and attempt
+    /// timeout.
     pub(crate) fn config(&self, seed: &str) -> ClientConfig {
         let identity = self.authority.issue("sojourn://dev/client/test");
         let mut config = ClientConfig::new([format!("{seed}:1")], "dev", identity);
@@ -65,7 +66,7 @@ impl Cluster {
         config
     }
 
-    /// The way to the nodes.
+    /// Returns a connector that dials the nodes over the in-memory network.
     pub(crate) fn connector(&self) -> Arc<dyn Connector> {
         Arc::new(self.network.clone())
     }
@@ -78,7 +79,7 @@ impl Cluster {
         *self.seen(name).behaviour.lock().unwrap() = behaviour;
     }
 
-    /// Ends a node: its connections break and new ones are refused.
+    /// Simulates a node crash: breaks the node's connections and rejects new ones.
     pub(crate) fn kill(&self, name: &str) {
         self.network.cut(&format!("{name}:1"));
     }
@@ -96,7 +97,7 @@ impl Cluster {
         self.nodes.iter().map(|node| node.observed.open_streams.load(Ordering::SeqCst)).sum()
     }
 
-    /// Publishes a layout that names only these nodes.
+    /// Publishes a layout that contains only the named nodes.
     pub(crate) fn publish(&self, version: u64, names: &[&str]) {
         let members = self.nodes.iter().map(|node| node.member.clone());
         let members: Vec<Member> = members.filter(|member| names.contains(&member.name.as_str())).collect();
@@ -104,7 +105,7 @@ impl Cluster {
     }
 }
 
-/// Serves until the connections to it are cut.
+/// Spawns a gRPC server for `node`, which runs until the node's address is disconnected.
 fn serve(node: FakeNode, authority: &Authority, network: &MemoryNetwork) {
     let uri = format!("sojourn://dev/node/{}/{}", node.member.region, node.member.name);
     let (acceptor, mut incoming) = (acceptor(&authority.issue(&uri)), network.listen(&node.member.address));

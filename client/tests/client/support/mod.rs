@@ -1,4 +1,4 @@
-//! A cluster in memory.
+//! Test support: an in-memory cluster of fake nodes.
 
 mod certificates;
 mod cluster;
@@ -12,7 +12,7 @@ pub(crate) use node::Behaviour;
 
 use std::time::Duration;
 
-/// Waits until something is so, for ten seconds at most.
+/// Polls until the condition is true. Panics after ten seconds.
 pub(crate) async fn eventually(what: &str, holds: impl Fn() -> bool) {
     let waiting = async {
         while !holds() {

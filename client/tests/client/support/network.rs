@@ -1,4 +1,4 @@
-//! Connections in memory.
+//! An in-memory network, with the TLS setup that the fake nodes need to accept connections.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -21,11 +21,12 @@ use tonic::transport::server::Connected;
 
 const BUFFER_BYTES: usize = 64 << 10;
 
-/// Every listening node by its address.
+/// An in-memory network that connects clients to listening nodes by address.
 #[derive(Clone, Default)]
 pub(crate) struct MemoryNetwork {
     listeners: Arc<Mutex<BTreeMap<String, mpsc::UnboundedSender<DuplexStream>>>>,
-    /// What carries bytes to each address.
+    /// The tasks that copy the bytes of each connection, by listener address. Aborting a task breaks its
+    /// connection.
     cables: Arc<Mutex<BTreeMap<String, Vec<AbortHandle>>>>,
 }
 
@@ -36,7 +37,7 @@ impl MemoryNetwork {
         receiver
     }
 
-    /// Breaks all connections to an address and refuses new ones.
+    /// Breaks all connections to `address` and rejects new ones.
     pub(crate) fn cut(&self, address: &str) {
         self.listeners.lock().unwrap().remove(address);
         let cables = self.cables.lock().unwrap().remove(address);
@@ -51,6 +52,7 @@ impl Connector for MemoryNetwork {
             let listener = self.listeners.lock().unwrap().get(authority).cloned().ok_or_else(refused)?;
             let (ours, mut near) = tokio::io::duplex(BUFFER_BYTES);
             let (mut far, theirs) = tokio::io::duplex(BUFFER_BYTES);
+            // Relay the bytes through a task, so that a test can break the connection by aborting the task.
             let cable = tokio::spawn(async move { copy_bidirectional(&mut near, &mut far).await });
             let mut cables = self.cables.lock().unwrap();
             cables.entry(authority.to_owned()).or_default().push(cable.abort_handle());
@@ -60,7 +62,7 @@ impl Connector for MemoryNetwork {
     }
 }
 
-/// How a node takes TLS connections.
+/// Builds a TLS 1.3 acceptor that requires a client certificate from the CA in `identity`.
 pub(crate) fn acceptor(identity: &TlsConfig) -> TlsAcceptor {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = RootCertStore::empty();
@@ -79,7 +81,7 @@ pub(crate) fn acceptor(identity: &TlsConfig) -> TlsAcceptor {
     TlsAcceptor::from(Arc::new(config))
 }
 
-/// A connection as tonic's server takes it.
+/// A TLS stream wrapper that implements `Connected`, as tonic's server requires.
 pub(crate) struct Secure(pub(crate) TlsStream<DuplexStream>);
 
 impl Connected for Secure {

@@ -1,4 +1,4 @@
-//! One node.
+//! A fake node that serves the gRPC API, and that tests can make fail in several ways.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
@@ -22,32 +22,35 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::sessions::{Sessions, error};
 
-/// What a node does with calls.
+/// How a fake node responds to requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Behaviour {
     #[default]
     Answer,
-    /// Takes calls and says nothing.
+    /// Accepts requests but never responds.
     Silent,
-    /// Refuses calls because it is not ready.
+    /// Rejects all requests with `NOT_READY`.
     NotReady,
-    /// Does the next call and breaks the stream before the answer; then answers.
+    /// Applies the next request, but breaks the stream before responding. Behaves normally afterward.
     BreakOnce,
-    /// Does the next call and breaks the stream before the answer; then refuses calls.
+    /// Applies the next request, but breaks the stream before responding. Rejects all later requests with
+    /// `NOT_READY`.
     BreakThenNotReady,
-    /// Does the next call, breaks the stream before the answer and starts anew; then answers.
+    /// Applies the next request, breaks the stream before responding, and simulates a restart. Behaves
+    /// normally afterward.
     BreakThenRestart,
-    /// Refuses to revoke, and answers all else.
+    /// Rejects revocations with `NOT_READY`, and serves all other requests.
     NoRevocation,
-    /// Refuses to rotate, and answers all else.
+    /// Rejects rotations with `NOT_READY`, and serves all other requests.
     NoRotation,
-    /// Has not seen what tokens name.
+    /// Simulates replication lag: reads that carry a causal token fail with `NOT_YET`.
     Behind,
-    /// Knows no session, and cannot ask the region `us`.
+    /// Simulates a network partition from region `us`: all requests fail with `NOT_YET` and list `us` as
+    /// unreachable.
     CutOff,
 }
 
-/// What a node has seen and how it is to behave.
+/// A fake node's current behavior, and a record of the traffic that it has received.
 #[derive(Default)]
 pub(crate) struct Observed {
     pub(crate) behaviour: Mutex<Behaviour>,
@@ -56,7 +59,7 @@ pub(crate) struct Observed {
     pub(crate) streams: AtomicUsize,
     pub(crate) layout_watches: AtomicUsize,
     pub(crate) open_streams: AtomicUsize,
-    /// How often it has started anew.
+    /// The number of simulated restarts, which the node reports as its incarnation.
     pub(crate) restarts: AtomicU32,
 }
 
@@ -68,7 +71,7 @@ pub(crate) struct FakeNode {
     pub(crate) layout: watch::Receiver<Layout>,
 }
 
-/// Counts a stream as open while it lives.
+/// Decrements the node's count of open streams when dropped.
 struct Open(Arc<Observed>);
 
 impl Drop for Open {
@@ -78,7 +81,8 @@ impl Drop for Open {
 }
 
 impl FakeNode {
-    /// Answers in the opposite order, to prove that order means nothing.
+    /// Handles one pipeline message. The replies are in reverse order, to show that the client does not rely
+    /// on their order.
     fn replies(&self, request: PipelineRequest) -> Result<PipelineResponse, Status> {
         self.observed.messages.fetch_add(1, Ordering::SeqCst);
         let behaviour = *self.observed.behaviour.lock().unwrap();

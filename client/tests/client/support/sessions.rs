@@ -1,4 +1,5 @@
-//! Sessions as a map that all nodes share: just enough of the rules.
+//! An in-memory session store that all fake nodes share. It implements only the session rules that the tests
+//! need.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -20,31 +21,32 @@ use tonic::Code;
 
 const IDLE_TIMEOUT_MS: u64 = 1_800_000;
 
-/// For how long an old id is accepted if the call does not say.
+/// How long the old session ID stays valid after a rotation, unless the request specifies a grace period or
+/// logs in.
 const GRACE_MS: u64 = 30_000;
 
-/// The largest attribute.
+/// The maximum encoded size of an attribute value.
 const ATTRIBUTE_BYTES_MAX: usize = 4_096;
 
-/// A session and its ids.
+/// A live session with its current and previous IDs.
 #[derive(Default)]
 struct Live {
     session: Session,
     id: String,
-    /// With the time until which each is accepted.
+    /// The IDs that rotations replaced, each with the end of its grace period in Unix milliseconds.
     replaced: Vec<(String, u64)>,
 }
 
-/// A session, or why and when it was revoked.
+/// A live session, or the reason and time (in Unix milliseconds) of its revocation.
 type Kept = Result<Live, (String, u64)>;
 
 #[derive(Default)]
 pub(crate) struct Sessions {
-    /// By the first part of their ids.
+    /// The sessions, keyed by the ID prefix that rotations do not change.
     kept: Mutex<BTreeMap<String, Kept>>,
-    /// How far the nodes' clocks are ahead of this machine's.
+    /// How far the nodes' clocks are ahead of the system clock. Negative if they are behind.
     clock_ahead_ms: AtomicI64,
-    /// As before answers told the time.
+    /// Whether responses omit `answered_at_ms`, as those of older releases do.
     hides_time: AtomicBool,
 }
 
@@ -114,7 +116,8 @@ impl Sessions {
         })
     }
 
-    /// Does something with a live session, if the id is still accepted.
+    /// Runs `action` on the session, if the session is live and `id` is its current ID or within its grace
+    /// period.
     fn with<T>(&self, id: &str, use_it: impl FnOnce(&mut Live) -> T) -> Result<T, Error> {
         let mut sessions = self.kept.lock().unwrap();
         match sessions.get_mut(first(id)) {
@@ -162,7 +165,7 @@ impl Sessions {
         })?
     }
 
-    /// The first revocation holds.
+    /// Revokes a session. A repeated revocation keeps the reason and time of the first one.
     fn revoke(&self, request: RevokeRequest) -> Result<RevokeResponse, Error> {
         match self.get(&request.session_id) {
             Err(error) if error.reason == "SESSION_ROTATED" => return Err(error),
@@ -176,47 +179,49 @@ impl Sessions {
         Ok(RevokeResponse { reason: request.reason, ..Default::default() })
     }
 
-    /// How many sessions are live.
+    /// Returns the number of sessions that have not been revoked.
     pub(crate) fn live(&self) -> usize {
         self.kept.lock().unwrap().values().filter(|kept| kept.is_ok()).count()
     }
 
-    /// Sets the nodes' clocks: so far ahead of this machine's, or behind if it is negative.
+    /// Sets the nodes' clocks `ahead_ms` ahead of the system clock, or behind it if the value is negative.
     pub(crate) fn set_clock(&self, ahead_ms: i64) {
         self.clock_ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }
 
-    /// Makes all sessions expire so soon, by the nodes' clocks.
+    /// Sets all sessions to expire `expires_in_ms` from now, by the nodes' clocks.
     pub(crate) fn expire_in(&self, expires_in_ms: u64) {
         let expires_at_ms = self.now_ms() + expires_in_ms;
         let mut sessions = self.kept.lock().unwrap();
         sessions.values_mut().flatten().for_each(|live| live.session.expires_at_ms = expires_at_ms);
     }
 
-    /// Answers as nodes of an earlier release, which do not tell the time.
+    /// Omits the server time from later responses, as nodes of older releases do.
     pub(crate) fn hide_time(&self) {
         self.hides_time.store(true, Ordering::Relaxed);
     }
 
-    /// What answers say of the time.
+    /// Returns the server time to put in a response, or 0 if the time is omitted.
     fn told_ms(&self) -> u64 {
         if self.hides_time.load(Ordering::Relaxed) { 0 } else { self.now_ms() }
     }
 
-    /// An error about a session, or an id, that came to its end.
+    /// Builds the error for a revoked session or a rotated ID. The metadata reports `at_ms` under the key
+    /// `time_key`.
     fn over(&self, reason: &str, when: &str, at_ms: u64) -> Error {
         let times = [(when, at_ms), ("answered_at_ms", self.told_ms())].into_iter().filter(|(_, ms)| *ms > 0);
         let metadata = times.map(|(name, ms)| (name.to_owned(), ms.to_string())).collect();
         Error { metadata, ..error(Code::FailedPrecondition, reason) }
     }
 
-    /// The nodes' time.
+    /// Returns the current time on the nodes' clocks, in Unix milliseconds.
     pub(crate) fn now_ms(&self) -> u64 {
         let here_ms = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis();
         u64::try_from(here_ms).unwrap().saturating_add_signed(self.clock_ahead_ms.load(Ordering::Relaxed))
     }
 
-    /// Makes all sessions look as if they had been made, used, rotated and revoked so long ago.
+    /// Simulates the passing of `by_ms` by moving back all creation, touch, rotation and revocation times,
+    /// and all grace periods.
     pub(crate) fn age(&self, by_ms: u64) {
         let mut sessions = self.kept.lock().unwrap();
         sessions.values_mut().filter_map(|kept| kept.as_mut().err()).for_each(|(_, at_ms)| *at_ms -= by_ms);
@@ -235,7 +240,7 @@ impl Sessions {
     }
 }
 
-/// The part of an id that rotations leave as it is.
+/// Returns the part of a session ID before the `~`, which rotations do not change.
 fn first(id: &str) -> &str {
     id.split('~').next().unwrap()
 }
@@ -258,7 +263,7 @@ fn apply(session: &mut Session, changes: Changes) {
     }
 }
 
-/// As a node mints them: 32 bytes as base64url.
+/// Generates a session ID from `number`, in the format of a real node: 32 bytes encoded as base64url.
 fn minted(number: usize) -> String {
     let mut id = [0; 32];
     id[..8].copy_from_slice(&number.to_be_bytes());

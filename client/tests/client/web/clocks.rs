@@ -1,10 +1,11 @@
-//! An application whose clock is wrong: what lives is judged by the nodes'.
+//! Tests that the web layer uses the nodes' time for session lifetimes, even if the application's clock is
+//! skewed.
 
 use super::{Site, site_of, site_with};
 use crate::browser::Browser;
 use sojourn_client::ReadCacheConfig;
 
-/// How far the nodes' clocks are ahead of the application's, either way.
+/// The clock skews to test. A positive value means that the nodes' clocks are ahead of the application's.
 const OFFSETS_MS: [i64; 3] = [-7_200_000, 0, 60_000];
 
 async fn visitor(site: &Site, ahead_ms: i64) -> Browser {

@@ -1,4 +1,4 @@
-//! The cookie between a browser and the application.
+//! Tests the session cookie: its attributes, signing, encryption and configuration.
 
 use sojourn_client::web::{CookieKeys, CookieMode, SessionConfig, SessionLayer};
 
@@ -102,7 +102,7 @@ async fn a_configuration_that_cannot_work_is_refused_at_once() {
     assert!(refused(|config| config.idle_timeout_ms = Some(0)).starts_with("idle_timeout_ms: "));
 }
 
-/// Tests are built for debugging; what a release build does is shown in `web/cookie/tests.rs`.
+/// Tests run as debug builds. `web/cookie/tests.rs` covers the behavior of release builds.
 #[tokio::test]
 async fn a_debug_build_may_do_without_https() {
     let site = site_with(|config| config.cookie.allow_http_in_debug_builds()).await;

@@ -1,4 +1,4 @@
-//! Logouts.
+//! Tests logouts through the web layer, and requests that race with them.
 
 use axum::http::StatusCode;
 use sojourn_client::web::{NotSaved, OnEnded};

@@ -1,4 +1,4 @@
-//! Browsers that do not wait for an answer: the server then drops the request.
+//! Tests browsers that disconnect before the response arrives, which makes the server cancel the request.
 
 use axum::http::StatusCode;
 use sojourn_client::Error;
@@ -10,7 +10,7 @@ use super::{Site, site, site_of};
 use crate::browser::Browser;
 use crate::support::{Behaviour, eventually};
 
-/// Makes a request and goes as soon as the handler has begun.
+/// Sends a request and cancels it as soon as the handler has started.
 async fn ask_and_go(site: &Site, browser: &Browser, path: &str) {
     let mut request = Box::pin(browser.send(&site.app, path));
     assert!(futures::poll!(&mut request).is_pending(), "{path} needs a node");
@@ -63,7 +63,7 @@ async fn a_server_that_stops_waits_for_what_was_begun() {
     assert_eq!(site.cluster.sessions().live(), 0);
 }
 
-/// The same with a real server and a real connection.
+/// Uses a real HTTP server and TCP connection, instead of canceling the request's future.
 #[tokio::test]
 async fn a_logout_outlives_its_connection() {
     let site = site_of(|config| config.attempt_timeout_ms = 100, |_| {}).await;
@@ -82,7 +82,7 @@ async fn a_logout_outlives_its_connection() {
     server.abort();
 }
 
-/// The server drops a request unseen if it finds the connection closed behind it.
+/// Without `HalfCloseListener`, the server drops a request unhandled if the connection closes right after it.
 #[tokio::test]
 async fn a_handler_runs_to_its_end_where_the_end_of_the_connection_waits() {
     let site = site().await;
@@ -96,7 +96,7 @@ async fn a_handler_runs_to_its_end_where_the_end_of_the_connection_waits() {
             let mut connection = TcpStream::connect(address).await.unwrap();
             connection.write_all(request(&browser, "/idle").as_bytes()).await.unwrap();
             assert!(connection.read(&mut [0; 4_096]).await.unwrap() > 0, "the server waits for more");
-            // It shares this thread, so it finds the next request and the end together.
+            // The server runs on this thread, so it sees the next request and the connection close together.
             connection.write_all(request(&browser, path).as_bytes()).await.unwrap();
             drop(connection);
             eventually("the session is ended", || site.cluster.sessions().live() == 0).await;

@@ -1,4 +1,4 @@
-//! Log-ins, and the new ids that they bring.
+//! Tests logins through the web layer, and the session ID rotation that they cause.
 
 use axum::http::StatusCode;
 use sojourn_client::Error;

@@ -1,4 +1,4 @@
-//! The web layer, against nodes in memory.
+//! Tests the web layer against in-memory fake nodes.
 
 mod clocks;
 mod cookies;
@@ -18,7 +18,7 @@ use sojourn_proto::session::v1::pipeline_call::Call;
 use crate::browser::{Gate, app};
 use crate::support::Cluster;
 
-/// One node, an application and its gate.
+/// A test web application with its client and a cluster of one fake node.
 struct Site {
     cluster: Cluster,
     client: Client,
@@ -41,7 +41,7 @@ async fn site_of(
 ) -> Site {
     let cluster = Cluster::start(&[("eu", "eu-1")]);
     let mut config = cluster.config("eu-1");
-    // Tests count calls: a slow machine should cause no second one.
+    // The tests count requests, so a slow machine must not cause a retry.
     config.attempt_timeout_ms = config.request_timeout_ms;
     change_client(&mut config);
     let client = cluster.connect(config).await.unwrap();
@@ -54,7 +54,7 @@ async fn site_of(
 }
 
 impl Site {
-    /// The names of the calls made since the last time.
+    /// Returns the operation names of the requests that the node has received, and clears its record of them.
     fn calls(&self) -> Vec<&'static str> {
         let mut calls = self.cluster.seen("eu-1").calls.lock().unwrap();
         calls.drain(..).map(|call| name(&call)).collect()

@@ -1,4 +1,4 @@
-//! Ids that are replaced as routine.
+//! Tests the periodic rotation of session IDs (`rotate_after_ms`).
 
 use axum::http::StatusCode;
 
@@ -11,7 +11,7 @@ async fn site() -> Site {
     site_with(|config| config.rotate_after_ms = Some(AFTER_MS)).await
 }
 
-/// A visitor whose id is old enough to be replaced.
+/// Returns a browser whose session ID is old enough to be rotated.
 async fn visitor(site: &Site) -> Browser {
     let mut browser = Browser::default();
     browser.ask(&site.app, "/set/theme/dark").await;

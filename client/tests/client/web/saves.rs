@@ -1,4 +1,4 @@
-//! What a request writes, and when.
+//! Tests which session changes the web layer saves, and when it saves them.
 
 use axum::Router;
 use axum::http::StatusCode;
@@ -50,7 +50,7 @@ async fn levels_that_nobody_set_are_left_to_the_policy() {
     });
     let levels: Vec<_> = levels.map(|options| (options.consistency(), options.durability())).collect();
     let policys = (Consistency::Unspecified, Durability::Unspecified);
-    // A log-in is on the disk whatever the policy says.
+    // A login is always synced to disk, regardless of the policy.
     assert_eq!(levels, [policys, policys, (Consistency::Unspecified, Durability::Synced)]);
 }
 
@@ -187,7 +187,7 @@ async fn a_region_that_is_behind_serves_what_it_has() {
     browser.ask(&site.app, "/set/theme/dark").await;
     site.cluster.behave("eu-1", Behaviour::Behind);
     assert_eq!(browser.ask(&site.app, "/get/theme").await.body, "dark");
-    // Of this one it has nothing yet, which is not the same as that there is none.
+    // This session may not have replicated here yet, so the region must not treat it as nonexistent.
     let elsewhere = format!("__Host-session={}.dA", "B".repeat(42) + "A");
     let mut browser = Browser { cookie: Some(elsewhere.clone()) };
     let answer = browser.ask(&site.app, "/get/theme").await;

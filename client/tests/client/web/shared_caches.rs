@@ -1,4 +1,4 @@
-//! What caches between the application and its users may keep.
+//! Tests the response headers that keep shared caches, such as CDNs, from storing per-user pages.
 
 use axum::Router;
 use axum::http::HeaderMap;
@@ -12,18 +12,18 @@ use crate::browser::Browser;
 
 type Headers = &'static [(&'static str, &'static str)];
 
-/// What a page does with its session.
+/// How a handler uses its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Use {
     Nothing,
     Read,
-    /// Reads, and says that the page is the same for all.
+    /// Reads the session, and declares that shared caches may store the page.
     ReadForAll,
     Write,
     WriteForAll,
 }
 
-/// The headers of a page that sets its own and uses its session.
+/// Requests a page whose handler sets `headers` and uses its session, and returns the final response headers.
 async fn page(site: &Site, browser: &Browser, headers: Headers, with: Use) -> HeaderMap {
     let handler = move |session: WebSession| async move {
         if matches!(with, Use::ReadForAll | Use::WriteForAll) {
@@ -41,7 +41,7 @@ async fn page(site: &Site, browser: &Browser, headers: Headers, with: Use) -> He
     browser.send(&app, "/").await.headers
 }
 
-/// The members of a field, however many lines it has.
+/// Returns the comma-separated values of a header in lowercase, from all of its lines.
 fn members(headers: &HeaderMap, name: impl axum::http::header::AsHeaderName) -> Vec<String> {
     let lines = headers.get_all(name).into_iter().map(|line| line.to_str().unwrap().to_owned());
     let members = lines.flat_map(|line| line.split(", ").map(str::to_lowercase).collect::<Vec<_>>());
@@ -78,7 +78,7 @@ async fn a_page_made_from_the_session_is_for_its_user_alone() {
         ),
     ];
     for (set, expected) in cases {
-        // Whoever has no session sees a page that others must not see, too.
+        // A page for an anonymous visitor must not be served to other users either.
         for browser in [&ada, &Browser::default()] {
             let headers = page(&site, browser, set, Use::Read).await;
             assert_eq!(members(&headers, CACHE_CONTROL), expected, "{set:?}");

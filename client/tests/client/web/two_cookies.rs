@@ -1,4 +1,5 @@
-//! A browser that shows several cookies of one name: other domains and paths set their own.
+//! Tests browsers that send several cookies with the same name, because other domains or paths have set their
+//! own.
 
 use axum::http::StatusCode;
 use sojourn_client::web::{CookieKeys, CookieMode, SessionConfig};
@@ -8,22 +9,24 @@ use super::{Site, site_with};
 use crate::browser::{Answer, Browser};
 use crate::support::Behaviour;
 
-/// One that no node has ever heard of, with a causal token.
+/// A cookie value with a causal token and a session ID that no node knows.
 const UNKNOWN: &str = "BBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBBA.dA";
 
 async fn site() -> Site {
     site_with(by_any_name).await
 }
 
-/// `__Host-` cookies are set by one host alone.
+/// Uses a cookie name without the `__Host-` prefix. Only one host can set a prefixed cookie, so it has no
+/// duplicates.
 fn by_any_name(config: &mut SessionConfig) {
     config.cookie.name = "sid".into();
     config.token_wait_ms = 100;
 }
 
-/// A browser with cookies that are not this application's to set or to remove.
+/// A browser that also sends cookies of the same name that this application can neither set nor remove.
 struct Visitor {
-    /// Sent first: browsers begin with the oldest.
+    /// The values of the cookies from other domains or paths. They are sent first, because browsers send the
+    /// oldest first.
     others: Vec<String>,
     own: Browser,
 }

@@ -1,4 +1,4 @@
-//! Clients of a local cluster.
+//! Connects clients to a local or remote cluster.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use super::state::{ClusterState, NodeEntry};
 use crate::args::shared::Reach;
 use crate::error::CliError;
 
-/// A client of one region, or of whichever answers first.
+/// Connects a client to `region`, or to the region of the first node that responds if `region` is `None`.
 pub async fn client(
     state: &ClusterState,
     region: Option<&str>,
@@ -17,14 +17,14 @@ pub async fn client(
     if let Some(region) = region {
         state.check_region(region)?;
     }
-    // Nodes of the region first, so that the region's own view is learnt.
+    // List the region's own nodes first, so that the client gets the layout as that region sees it.
     let (near, far): (Vec<&NodeEntry>, Vec<_>) =
         state.nodes.iter().partition(|node| region.is_none_or(|region| node.region == region));
     let endpoints = near.into_iter().chain(far).map(|node| node.address.clone()).collect();
     connect(state, endpoints, region, timeout).await
 }
 
-/// A client that learns the layout from one node alone.
+/// Connects a client that uses `node` as its only seed.
 pub async fn client_of(
     state: &ClusterState,
     node: &NodeEntry,
@@ -33,7 +33,7 @@ pub async fn client_of(
     connect(state, vec![node.address.clone()], Some(&node.region), timeout).await
 }
 
-/// A client for a command that says whom to ask.
+/// Connects a client to the node or region selected by a command's `--node` and `--region` options.
 pub async fn reach(state: &ClusterState, reach: &Reach) -> Result<Client, CliError> {
     match &reach.node {
         Some(node) => client_of(state, state.node(node)?, reach.timeout).await,

@@ -1,4 +1,4 @@
-//! Names of clusters, in a file of the user's.
+//! CLI contexts: named connection settings for clusters, stored in the user's `contexts.toml`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,25 +10,25 @@ use sojourn_node::security::identity::valid_name;
 use crate::args::access::AccessArgs;
 use crate::error::CliError;
 
-/// Stands for the folder of a local cluster.
+/// The reserved context name that selects the local cluster.
 pub const LOCAL: &str = "local";
 
-/// How a cluster is reached.
+/// The endpoints and TLS files needed to connect to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Access {
-    /// `host:port` of some nodes.
+    /// The `host:port` addresses of one or more nodes.
     pub endpoints: Vec<String>,
-    /// Its certificate authority.
+    /// The path of the cluster's CA certificate.
     pub(crate) ca: PathBuf,
-    /// The client's certificate.
+    /// The path of the client certificate.
     pub(crate) cert: PathBuf,
-    /// The client's private key.
+    /// The path of the client's private key.
     pub(crate) key: PathBuf,
 }
 
 impl Access {
-    /// What `--endpoints` and its companions say.
+    /// Builds the settings from `--endpoints`, `--ca`, `--cert` and `--key`, making the paths absolute.
     pub fn of(args: &AccessArgs) -> Result<Self, CliError> {
         let (false, Some(ca), Some(cert), Some(key)) =
             (args.endpoints.is_empty(), &args.ca, &args.cert, &args.key)
@@ -42,20 +42,20 @@ impl Access {
     }
 }
 
-/// The file.
+/// The contents of the user's `contexts.toml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Contexts {
-    /// The one in use; none: the folder of a local cluster.
+    /// The name of the selected context. `None` selects the local cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current: Option<String>,
-    /// By name.
+    /// The connection settings of each context, by context name.
     #[serde(default)]
     pub contexts: BTreeMap<String, Access>,
 }
 
 impl Contexts {
-    /// Reads the user's file; there need not be one.
+    /// Reads the user's contexts file. A missing file is treated as empty.
     pub fn read() -> Result<Self, CliError> {
         let Some(path) = path() else { return Ok(Self::default()) };
         match sojourn_files::text::read(&path) {
@@ -67,11 +67,11 @@ impl Contexts {
     }
 
     fn parse(text: &str) -> Result<Self, String> {
-        // Some editors begin a file with a mark that is none of its text.
+        // Some editors add a byte order mark.
         toml::from_str(text.trim_start_matches('\u{feff}')).map_err(|error| error.to_string())
     }
 
-    /// Writes the user's file, whole or not at all.
+    /// Atomically replaces the user's contexts file.
     pub fn write(&self) -> Result<(), CliError> {
         let path = path().ok_or_else(|| {
             CliError::Failed("cannot save contexts: neither XDG_CONFIG_HOME nor HOME is set".to_owned())
@@ -86,7 +86,7 @@ impl Contexts {
         written.map_err(|error| CliError::file("cannot write", &path, error))
     }
 
-    /// How a cluster of this name is reached.
+    /// Returns the connection settings of the context `name`, or an error that lists the available contexts.
     pub(crate) fn access(&self, name: &str) -> Result<&Access, CliError> {
         self.contexts.get(name).ok_or_else(|| {
             let names: Vec<&str> = self.contexts.keys().map(String::as_str).collect();
@@ -95,7 +95,7 @@ impl Contexts {
         })
     }
 
-    /// Names a cluster.
+    /// Adds or replaces a context. The first context to be added becomes the current context.
     pub fn add(&mut self, name: &str, access: Access) -> Result<(), CliError> {
         if name == LOCAL || !valid_name(name) {
             let rule = "a context name must be 1 to 64 characters from [a-z0-9_.-] and cannot be \"local\"";
@@ -108,13 +108,13 @@ impl Contexts {
         Ok(())
     }
 
-    /// Uses a name from now on, or the local cluster.
+    /// Makes `name` the current context. The name `local` selects the local cluster.
     pub fn select(&mut self, name: &str) -> Result<(), CliError> {
         self.current = if name == LOCAL { None } else { self.access(name).map(|_| Some(name.to_owned()))? };
         Ok(())
     }
 
-    /// Forgets a name.
+    /// Removes a context. If it was the current context, the local cluster is selected.
     pub fn remove(&mut self, name: &str) -> Result<(), CliError> {
         self.access(name)?;
         self.contexts.remove(name);

@@ -1,4 +1,5 @@
-//! Commands to a running `sojourn up`: one JSON line each way over a local socket.
+//! The control protocol of a running `sojourn up`: one JSON request line and one JSON response line over a
+//! Unix socket.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -15,66 +16,66 @@ use crate::error::CliError;
 use crate::host;
 use crate::wan::LinkMode;
 
-/// What to do.
+/// A command sent to the control socket of `sojourn up`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "command", rename_all = "snake_case")]
 pub enum Request {
-    /// Cut or heal one link.
+    /// Partitions or heals the link between two regions.
     SetLink {
-        /// One region.
+        /// The region at the sending end of the link.
         from: String,
-        /// The other.
+        /// The region at the receiving end of the link.
         to: String,
-        /// Only in that direction.
+        /// Whether to change only the direction from `from` to `to`, instead of both directions.
         one_way: bool,
-        /// What it does from now on.
+        /// The link's new mode.
         mode: LinkMode,
     },
-    /// Heal every link.
+    /// Heals every link.
     HealAll,
-    /// The links.
+    /// Lists the links between regions.
     Links,
-    /// End a node at once.
+    /// Kills a node immediately, simulating a crash.
     Kill {
-        /// Which.
+        /// The name of the node to kill.
         name: String,
     },
-    /// Ask a node to stop.
+    /// Stops a node gracefully.
     Stop {
-        /// Which.
+        /// The name of the node to stop.
         name: String,
     },
-    /// Stop and start a node.
+    /// Restarts a node and waits until it is ready.
     Restart {
-        /// Which.
+        /// The name of the node to restart.
         name: String,
     },
-    /// The processes.
+    /// Lists the node processes.
     Nodes,
 }
 
-/// What came of it.
+/// The response of `sojourn up` to a control request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "answer", content = "value", rename_all = "snake_case")]
 pub enum Answer {
-    /// Done.
+    /// The command succeeded and returns no data.
     Done,
-    /// The links.
+    /// The state of every link, with one entry per direction.
     Links(Vec<LinkReport>),
-    /// The processes.
+    /// The state of every node process.
     Nodes(Vec<NodeReport>),
-    /// It failed, or was wrong.
+    /// The command failed or was invalid. Contains the error message.
     Error(String),
 }
 
-/// Takes commands until the task is dropped.
+/// Binds the control socket and spawns a background task that serves control requests.
 pub fn serve(cluster: Arc<LocalCluster>) -> Result<(), CliError> {
     let path = cluster.state().control_socket.clone();
     let listener = bind(&path)?;
     host::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             let cluster = cluster.clone();
-            // A caller that goes away before its answer is no concern of others.
+            // Ignore I/O errors: a client that disconnects early does not affect other clients.
             host::spawn(async move { serve_one(stream, &cluster).await.ok() });
         }
     });
@@ -82,7 +83,8 @@ pub fn serve(cluster: Arc<LocalCluster>) -> Result<(), CliError> {
 }
 
 fn bind(path: &Path) -> Result<UnixListener, CliError> {
-    // Left over from a process that was killed: the ports are free, so nobody serves it.
+    // Remove any socket file left by a killed process. No other `sojourn up` can be using it, because the
+    // node ports were free.
     let _ = std::fs::remove_file(path);
     UnixListener::bind(path).map_err(|error| {
         CliError::file("cannot create the control socket (its path is limited to 107 bytes) at", path, error)
@@ -120,7 +122,7 @@ async fn perform(cluster: &LocalCluster, request: Request) -> Result<Answer, Cli
     Ok(Answer::Done)
 }
 
-/// Sends one command to the running `sojourn up` of a folder.
+/// Sends a request to the `sojourn up` process that runs the cluster in `dir`, and returns its response.
 pub async fn send(dir: &Path, request: &Request) -> Result<Answer, CliError> {
     let state = ClusterState::read(dir)?;
     let stream = UnixStream::connect(&state.control_socket).await.map_err(|error| {

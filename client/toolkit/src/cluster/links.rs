@@ -1,5 +1,5 @@
-//! All links of a local cluster: one a direction between two regions, and a
-//! proxy for every node and every node of another region.
+//! The emulated WAN of a local cluster. There is one link per direction between each pair of regions, and one
+//! proxy per ordered pair of nodes in different regions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,30 +10,31 @@ use super::plan::{Plan, Routes};
 use crate::error::CliError;
 use crate::wan::{Link, LinkMode, Proxy};
 
-/// The links and their proxies.
+/// All emulated links between the regions of a local cluster, and the proxies that carry their traffic.
 #[derive(Debug, Default)]
 pub struct Links {
+    /// The links, keyed by (source region, destination region).
     by_direction: BTreeMap<(String, String), Arc<Link>>,
     routes: BTreeMap<String, Routes>,
     proxies: Vec<Proxy>,
 }
 
-/// One direction of a link, for `sojourn link list`.
+/// The state of one direction of a link, as shown by `sojourn link list`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct LinkReport {
-    /// Where bytes come from.
+    /// The source region.
     pub from: String,
-    /// Where they go.
+    /// The destination region.
     pub to: String,
-    /// Whether they pass.
+    /// Whether the link is up, partitioned or resetting connections.
     pub mode: LinkMode,
-    /// One-way delay, in microseconds.
+    /// The one-way latency, in microseconds.
     pub delay_us: u64,
-    /// Its variation either way, in microseconds.
+    /// The maximum random deviation from `delay_us`, in microseconds.
     pub jitter_us: u64,
-    /// Bytes a second; none: unlimited.
+    /// The bandwidth limit in bytes per second, or `None` if unlimited.
     pub bandwidth_bytes: Option<u64>,
-    /// Bytes that took it, TLS and acknowledgements of the protocol included.
+    /// The total bytes sent over the link, including TLS overhead and replication acknowledgments.
     pub bytes_total: u64,
 }
 
@@ -66,12 +67,12 @@ impl Links {
         Ok(address)
     }
 
-    /// Where a node connects to reach nodes of other regions.
+    /// Returns the proxy addresses through which `node` reaches the nodes of other regions.
     pub(crate) fn routes(&self, node: &str) -> Routes {
         self.routes.get(node).cloned().unwrap_or_default()
     }
 
-    /// One direction.
+    /// Returns the link that carries traffic from region `from` to region `to`.
     pub(crate) fn link(&self, from: &str, to: &str) -> Result<Arc<Link>, CliError> {
         self.by_direction.get(&(from.to_owned(), to.to_owned())).cloned().ok_or_else(|| {
             let known: Vec<String> =
@@ -80,7 +81,8 @@ impl Links {
         })
     }
 
-    /// Sets one direction or both.
+    /// Sets the mode of the link from `from` to `to`. Also sets the reverse direction, unless `one_way` is
+    /// true.
     pub fn set(&self, from: &str, to: &str, one_way: bool, mode: LinkMode) -> Result<(), CliError> {
         let there = self.link(from, to)?;
         if !one_way {
@@ -90,12 +92,12 @@ impl Links {
         Ok(())
     }
 
-    /// Lets everything pass everywhere.
+    /// Heals all network partitions by setting every link to `Up`.
     pub fn heal_all(&self) {
         self.by_direction.values().for_each(|link| link.set_mode(LinkMode::Up));
     }
 
-    /// Every direction.
+    /// Returns the state of every link, with one entry per direction.
     pub fn report(&self) -> Vec<LinkReport> {
         let report = |((from, to), link): (&(String, String), &Arc<Link>)| LinkReport {
             from: from.clone(),

@@ -1,4 +1,5 @@
-//! A cluster of real node processes on this machine.
+//! Runs a local cluster of real node processes, and locates and connects to the cluster that a command
+//! targets.
 
 mod connect;
 mod contexts;

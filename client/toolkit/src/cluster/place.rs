@@ -1,4 +1,4 @@
-//! Which cluster a command is about, and where its nodes are.
+//! Determines which cluster a command targets, and discovers that cluster's nodes.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -14,20 +14,21 @@ use super::state::{ClusterState, NodeEntry};
 use crate::args::access::{AccessArgs, Named};
 use crate::error::CliError;
 
-/// How long to look for the nodes of a cluster.
+/// The request timeout for discovering a remote cluster's nodes.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A cluster, by the way in which it was named.
+/// The cluster that a command targets, identified by a local directory or by connection settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// The folder of a cluster of `sojourn up`.
+    /// A local cluster started with `sojourn up`, identified by its data directory.
     Local(PathBuf),
-    /// Any other one.
+    /// A cluster reached through `--endpoints` or a context.
     Remote(Access),
 }
 
 impl Place {
-    /// The cluster that was named, else that of the context in use, else that of the default folder.
+    /// Returns the cluster selected by the command's options. Falls back to the current context, and then to
+    /// the default data directory.
     pub fn find(args: &AccessArgs, named: Option<Named>) -> Result<Self, CliError> {
         let of = |contexts: &Contexts, name: &str| contexts.access(name).cloned().map(Self::Remote);
         match (named, &args.context) {
@@ -44,10 +45,10 @@ impl Place {
         }
     }
 
-    /// The folder of the `sojourn up` that runs the cluster.
+    /// Returns the data directory of the local cluster.
     ///
     /// # Errors
-    /// The cluster is none of this machine.
+    /// The cluster is remote.
     pub fn dir(&self) -> Result<&Path, CliError> {
         match self {
             Self::Local(dir) => Ok(dir),
@@ -58,7 +59,8 @@ impl Place {
         }
     }
 
-    /// Its nodes, and the files to reach them with.
+    /// Returns the cluster's nodes and TLS files. Reads them from disk for a local cluster, and queries a
+    /// remote cluster.
     pub async fn state(&self) -> Result<ClusterState, CliError> {
         match self {
             Self::Local(dir) => ClusterState::read(dir),
@@ -67,7 +69,7 @@ impl Place {
     }
 }
 
-/// Asks one of the endpoints about all nodes.
+/// Builds the state of a remote cluster by asking one of its endpoints for the list of nodes.
 async fn discover(access: &Access) -> Result<ClusterState, CliError> {
     let tls = TlsConfig::from_files(&access.ca, &access.cert, &access.key)
         .map_err(|error| CliError::Usage(error.to_string()))?;
@@ -102,7 +104,8 @@ fn entry(member: Member) -> NodeEntry {
     NodeEntry { name: member.name, region: member.region, address: member.address }
 }
 
-/// Returns the cluster that the client's certificate names. Unlike the library's errors, these name the file.
+/// Validates the TLS files and returns the cluster ID in the client certificate. Unlike the client library's
+/// errors, these errors name the invalid file.
 fn check_files(access: &Access, tls: &TlsConfig) -> Result<String, CliError> {
     let problem =
         |file: &Path, problem: &dyn Display| CliError::Usage(format!("{}: {problem}", file.display()));

@@ -1,4 +1,5 @@
-//! What a local cluster consists of: which nodes, with which files.
+//! The specification of a local cluster, and the configuration files, keys and certificates generated from
+//! it.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -19,10 +20,12 @@ use crate::wan::Shape;
 const REGIONS_DEFAULT: [&str; 3] = ["eu", "us", "ap"];
 const NODES_DEFAULT: u16 = 3;
 pub const BASE_PORT_DEFAULT: u16 = 7001;
-/// The nodes share one machine, of which each would take half.
+/// The cache size of each node. By default a node takes half the machine's memory, but these nodes share one
+/// machine.
 const CACHE_BYTES: u64 = 256 << 20;
 
-/// Everything for the one client there is, at any rate: what is measured is the checks.
+/// The grants file used when access control is enabled. It gives the only client every role and an
+/// unreachably high rate limit, so that benchmarks measure only the cost of the checks.
 const GRANTS: &str = r#"
 [[grant]]
 client = "client"
@@ -34,30 +37,34 @@ client = "client"
 calls_per_second_max = 4_000_000_000
 "#;
 
-/// Where one node connects to instead of the advertised addresses: region → name → address.
+/// The addresses that a node dials instead of its peers' advertised addresses, keyed by region and then by
+/// node name.
 pub(crate) type Routes = BTreeMap<String, BTreeMap<String, String>>;
 
-/// A local cluster, before its processes run.
+/// Everything needed to start a local cluster: its directory, nodes, ports and settings.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Its folder.
+    /// The cluster's data directory.
     pub dir: PathBuf,
-    /// What other commands see of it.
+    /// The regions, nodes and file paths that other commands read from `cluster.json`.
     pub state: ClusterState,
-    /// The links between regions.
+    /// The latency, jitter and bandwidth of the links between regions.
     pub(crate) shape: Shape,
-    /// The first node's console and metrics; those of the others follow. None: there are none.
+    /// The first node's operations port (console and metrics). The other nodes use the following ports.
+    /// `None` disables the port on all nodes.
     pub operations_port: Option<u16>,
-    /// Where the first node takes Redis clients; the others on the next ports. None: they take none.
+    /// The first node's Redis port. The other nodes use the following ports. `None` disables the port on all
+    /// nodes.
     pub redis_port: Option<u16>,
-    /// What each node keeps of sessions.
+    /// The storage engine settings of every node.
     pub engine: EngineSection,
-    /// Whether nodes check grants and a limit, and keep an audit log.
+    /// Whether nodes enforce grants and a rate limit, and write an audit log.
     pub is_guarded: bool,
 }
 
 impl Plan {
-    /// The cluster that the folder holds already, or a new one.
+    /// Loads the specification of the cluster in `dir`, or creates a new one. Fails if the requested shape or
+    /// port conflicts with an existing cluster.
     pub fn new(dir: &Path, shape: &ClusterShape, base_port: Option<u16>) -> Result<Self, CliError> {
         make_private_dir(dir)?;
         let dir = fs::canonicalize(dir).map_err(|error| CliError::file("cannot find", dir, error))?;
@@ -77,7 +84,7 @@ impl Plan {
         })
     }
 
-    /// Makes certificates and the cluster key, unless they are there.
+    /// Creates any missing certificates, secrets and subdirectories, and writes `cluster.json`.
     pub(crate) fn prepare(&self) -> Result<(), CliError> {
         let nodes: Vec<(String, String)> =
             self.state.nodes.iter().map(|node| (node.region.clone(), node.name.clone())).collect();
@@ -93,29 +100,29 @@ impl Plan {
         self.state.write(&self.dir)
     }
 
-    /// Where a node's console and metrics are.
+    /// Returns the address of a node's console and metrics, or `None` if the operations port is disabled.
     pub fn operations(&self, node: &NodeEntry) -> Option<String> {
         self.beside(self.operations_port, node)
     }
 
-    /// Where a node takes Redis clients.
+    /// Returns the address of a node's Redis port, or `None` if that port is disabled.
     pub fn redis(&self, node: &NodeEntry) -> Option<String> {
         self.beside(self.redis_port, node)
     }
 
-    /// A node's address among those that begin at a port.
+    /// Returns the loopback address whose port is `first_port` plus the node's index in the cluster.
     fn beside(&self, first_port: Option<u16>, node: &NodeEntry) -> Option<String> {
         let at = self.state.nodes.iter().position(|other| other.name == node.name)?;
         let port = first_port?.checked_add(u16::try_from(at).ok()?)?;
         Some(format!("127.0.0.1:{port}"))
     }
 
-    /// Holds the password of all consoles.
+    /// Returns the path of the file that contains the console password for all nodes.
     pub fn console_password(&self) -> PathBuf {
         self.dir.join("console-password")
     }
 
-    /// Writes a node's configuration and says where it is.
+    /// Writes a node's configuration file and returns its path.
     pub(crate) fn write_config(&self, node: &NodeEntry, routes: &Routes) -> Result<PathBuf, CliError> {
         let path = self.dir.join("config").join(format!("{}.toml", node.name));
         let text = toml::to_string(&self.config(node, routes)).map_err(|error| {
@@ -125,12 +132,12 @@ impl Plan {
         Ok(path)
     }
 
-    /// Where a node's output goes.
+    /// Returns the path of the log file that receives a node's stdout and stderr.
     pub(crate) fn log_file(&self, name: &str) -> PathBuf {
         self.dir.join("logs").join(format!("{name}.log"))
     }
 
-    /// The certificates.
+    /// Returns the directory of the cluster's certificates and private keys.
     pub(crate) fn tls(&self) -> TlsDir {
         TlsDir::new(self.dir.join("tls"))
     }
@@ -146,12 +153,14 @@ impl Plan {
     fn config(&self, node: &NodeEntry, routes: &Routes) -> ConfigFile {
         let first = &self.state.nodes[0];
         let is_first = node.name == first.name;
-        // Through the link, so that a cut also keeps a node from joining.
+        // Dial seeds through the emulated links, so that a network partition also prevents a node from
+        // joining.
         let reach = |other: &NodeEntry| {
             let route = routes.get(&other.region).and_then(|nodes| nodes.get(&other.name));
             route.unwrap_or(&other.address).clone()
         };
-        // The first node asks the others whether it founded the cluster before its data was deleted.
+        // The first node also needs seeds. If its data was deleted, it must learn from them that the cluster
+        // exists instead of bootstrapping again.
         let seeds = if is_first { &self.state.nodes[1..] } else { &self.state.nodes[..1] };
         ConfigFile {
             node: NodeSection {
@@ -162,7 +171,7 @@ impl Plan {
                 advertise: node.address.clone(),
                 data_dir: self.dir.join("nodes").join(&node.name),
                 bootstrap: is_first,
-                // Of a cluster of one no other node can know.
+                // In a single-node cluster, there are no peers to wait for.
                 bootstrap_wait_ms: if seeds.is_empty() { Some(0) } else { None },
                 seeds: seeds.iter().map(reach).collect(),
                 routes: routes.clone(),
@@ -188,7 +197,7 @@ impl Plan {
     }
 }
 
-/// A node's configuration file, as far as a local cluster sets it.
+/// The subset of a node's configuration file that a local cluster sets.
 #[derive(Serialize)]
 struct ConfigFile {
     node: NodeSection,
@@ -220,24 +229,24 @@ struct RedisSection {
 
 #[derive(Serialize)]
 struct ApiSection {
-    /// `tower-sessions` mints its own ids.
+    /// Whether clients may supply their own session IDs. Enabled because `tower-sessions` generates its own.
     adopted_ids_allowed: bool,
     health_listen: String,
     console_password_file: PathBuf,
 }
 
-/// What a node's configuration says of its sessions.
+/// The `[engine]` section of a node's configuration: its cache, expiry and log settings.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct EngineSection {
-    /// Memory for sessions.
+    /// The maximum memory for cached sessions, in bytes.
     pub cache_bytes_max: u64,
-    /// How long after its end a session is kept; none: as nodes do by themselves.
+    /// How long an expired session is kept before deletion, in milliseconds. `None` uses the node's default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removal_margin_ms: Option<u64>,
-    /// In what time each session is looked at once; none: as nodes do by themselves.
+    /// The time in which a sweep scans every session once, in milliseconds. `None` uses the node's default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sweep_interval_ms: Option<u64>,
-    /// The size of the log; none: as nodes do by themselves.
+    /// The maximum size of the replication log on disk, in bytes. `None` uses the node's default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_disk_bytes_max: Option<u64>,
 }
@@ -309,7 +318,8 @@ fn check_regions(regions: &[String]) -> Result<(), CliError> {
     if regions.is_empty() { Err(CliError::Usage("specify at least one region".into())) } else { Ok(()) }
 }
 
-/// The cluster of an existing folder; what was asked for must be what it is.
+/// Returns the state of an existing cluster, after checking that it matches the requested regions, node count
+/// and base port.
 fn known(
     state: ClusterState,
     dir: &Path,
@@ -333,8 +343,8 @@ fn known(
     )))
 }
 
-/// The first of `count` free ports in a row, below the range that the system
-/// gives to outgoing connections, so that a restarted node finds its port free.
+/// Finds `count` consecutive free ports and returns the first. The ports are below the ephemeral range, so
+/// outgoing connections cannot take a node's port while it restarts.
 pub fn free_base_port(count: usize) -> Result<u16, CliError> {
     let mut rng = host::random();
     for _ in 0..200 {

@@ -1,4 +1,4 @@
-//! One node process.
+//! Starts, monitors and stops one node process of a local cluster.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,38 +10,38 @@ use tokio::process::{Child, Command};
 
 use crate::error::CliError;
 
-/// How long a node may take to stop before it is killed: its default `api.drain_timeout_ms`,
-/// and as long again and more to write all to its disk.
+/// How long a node may take to shut down before it is killed. This allows for the default
+/// `api.drain_timeout_ms`, plus more than that again to flush to disk.
 const STOP_MAX: Duration = Duration::from_secs(15);
-/// The name under which this binary is a node.
+/// The program name (`argv[0]`) that makes this binary run as a node.
 const NODE_NAME: &str = "sojournd";
 
-/// A node process and what has become of it.
+/// The child process of one node, which may be running or stopped.
 #[derive(Debug)]
 pub(crate) struct NodeProcess {
     name: String,
     log: PathBuf,
     child: Option<Child>,
-    /// Set when somebody asked for its end, so that the end is no surprise.
+    /// Whether an exit needs no error report, because it was requested or has already been reported.
     stopped: bool,
 }
 
 /// The state of a node process, for `sojourn node list`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NodeReport {
-    /// For example "eu-1".
+    /// The node's name, such as `eu-1`.
     pub name: String,
-    /// While it runs.
+    /// The process ID, or `None` if the node is not running.
     pub pid: Option<u32>,
 }
 
 impl NodeProcess {
-    /// A node that does not run yet.
+    /// Creates the handle for a node without starting its process.
     pub(crate) fn new(name: String, log: PathBuf) -> Self {
         Self { name, log, child: None, stopped: true }
     }
 
-    /// Starts it; its output is appended to its log.
+    /// Starts the node with the given configuration file, and appends its output to its log file.
     pub(crate) fn start(&mut self, config: &Path) -> Result<(), CliError> {
         let open = fs::OpenOptions::new().create(true).append(true).open(&self.log);
         let log = open.map_err(|error| CliError::file("cannot open the log", &self.log, error))?;
@@ -53,12 +53,13 @@ impl NodeProcess {
             .arg0(NODE_NAME)
             .arg("--config")
             .arg(config)
-            // Ends with this process, however that ends, and the node with it.
+            // The node exits when its stdin closes, which happens however this process ends.
             .arg("--until-input-ends")
             .stdin(Stdio::piped())
             .stdout(log)
             .stderr(copy)
-            // Ctrl-C is for the parent, which then stops the nodes in order.
+            // A separate process group sends Ctrl-C only to the parent, which then stops the nodes
+            // gracefully.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
@@ -68,14 +69,15 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Its process id while it runs.
+    /// Returns the node's name and, if it is running, its process ID.
     pub(crate) fn report(&mut self) -> NodeReport {
         let running = matches!(self.child.as_mut().map(Child::try_wait), Some(Ok(None)));
         let pid = self.child.as_ref().and_then(Child::id).filter(|_| running);
         NodeReport { name: self.name.clone(), pid }
     }
 
-    /// Why it ended although nobody asked it to.
+    /// Returns an error with the exit status and the last log lines if the node has exited unexpectedly. Each
+    /// exit is reported only once.
     pub(crate) fn unexpected_end(&mut self) -> Option<CliError> {
         let status = self.child.as_mut()?.try_wait().ok()??;
         if self.stopped {
@@ -91,7 +93,7 @@ impl NodeProcess {
         )))
     }
 
-    /// Ends it at once, as a crash does.
+    /// Kills the node immediately, simulating a crash.
     pub(crate) async fn kill(&mut self) -> Result<(), CliError> {
         self.stopped = true;
         if let Some(mut child) = self.child.take() {
@@ -100,22 +102,22 @@ impl NodeProcess {
         Ok(())
     }
 
-    /// Asks it to stop, without waiting.
+    /// Sends SIGTERM to the node without waiting for it to exit.
     pub(crate) async fn ask_to_stop(&mut self) {
         self.stopped = true;
         let Some(pid) = self.child.as_ref().and_then(Child::id) else { return };
-        // The standard library cannot send SIGTERM; every POSIX shell can. If
-        // this fails, `stop` kills the process after its time.
+        // The standard library cannot send SIGTERM, but every POSIX shell can. If this fails, `wait_for_exit`
+        // kills the process after its timeout.
         let _ = Command::new("sh").arg("-c").arg(format!("kill -TERM {pid}")).status().await;
     }
 
-    /// Asks it to stop, and kills it if it does not.
+    /// Stops the node gracefully, and kills it if it has not exited within `SHUTDOWN_TIMEOUT`.
     pub(crate) async fn stop(&mut self) -> Result<(), CliError> {
         self.ask_to_stop().await;
         self.await_end().await
     }
 
-    /// Waits for the end of a node that was asked to stop.
+    /// Waits for the node to exit after `request_shutdown`, and kills it after `SHUTDOWN_TIMEOUT`.
     pub(crate) async fn await_end(&mut self) -> Result<(), CliError> {
         let Some(child) = self.child.as_mut() else { return Ok(()) };
         match tokio::time::timeout(STOP_MAX, child.wait()).await {

@@ -1,4 +1,4 @@
-//! A local cluster whose processes and links run.
+//! Supervises the node processes and emulated links of a running local cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,13 +14,14 @@ use super::view::{NodeView, are_settled, compare_digests, views};
 use crate::error::CliError;
 use crate::host;
 
-/// How long the nodes may take until all are ready.
+/// How long to wait for nodes to become ready.
 const READY_MAX: Duration = Duration::from_secs(120);
-/// Time between two questions.
+/// The time between status requests while waiting for nodes.
 const POLL: Duration = Duration::from_millis(100);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Processes and links of a local cluster. Dropping it kills what still runs.
+/// The node processes and emulated links of a local cluster. Dropping it kills any nodes that are still
+/// running.
 #[derive(Debug)]
 pub struct LocalCluster {
     plan: Plan,
@@ -29,7 +30,8 @@ pub struct LocalCluster {
 }
 
 impl LocalCluster {
-    /// Makes what is missing and starts everything; the nodes are not ready yet.
+    /// Creates any missing files, and starts the links and nodes. Does not wait for the nodes to become
+    /// ready.
     pub async fn start(plan: Plan) -> Result<Self, CliError> {
         check_ports(&plan.state)?;
         plan.prepare()?;
@@ -43,23 +45,23 @@ impl LocalCluster {
         Ok(Self { plan, links, nodes: Mutex::new(nodes) })
     }
 
-    /// What other commands see of it.
+    /// Returns the cluster's regions, node addresses and certificate paths.
     pub fn state(&self) -> &ClusterState {
         &self.plan.state
     }
 
-    /// What it was started from.
+    /// Returns the specification that the cluster was started from.
     pub fn plan(&self) -> &Plan {
         &self.plan
     }
 
-    /// Its links.
+    /// Returns the emulated links between the cluster's regions.
     pub fn links(&self) -> &Links {
         &self.links
     }
 
-    /// Waits until every node takes calls and holds what it is to serve; `progress`
-    /// is told how many do.
+    /// Waits until all nodes are ready and agree on a layout with no rebalancing in progress. Calls
+    /// `on_progress` with the nodes' statuses after each poll.
     pub async fn wait_ready(&self, mut progress: impl FnMut(&[NodeView])) -> Result<(), CliError> {
         let started = host::now();
         loop {
@@ -88,7 +90,8 @@ impl LocalCluster {
         ))
     }
 
-    /// Asks every node; one that cannot be reached has no answer.
+    /// Fetches the status of every node, optionally with partition digests. An unreachable node's view
+    /// contains the error.
     pub async fn views(&self, digests: bool) -> Vec<NodeView> {
         match client(self.state(), None, STATUS_TIMEOUT).await {
             Ok(client) => views(&client, self.state(), digests).await,
@@ -105,7 +108,7 @@ impl LocalCluster {
         self.state().nodes.iter().map(silent).collect()
     }
 
-    /// Waits until one node takes calls.
+    /// Waits until the node `name` is ready.
     pub async fn wait_node(&self, name: &str) -> Result<(), CliError> {
         let (node, started) = (self.state().node(name)?, host::now());
         while started.elapsed() < READY_MAX {
@@ -120,7 +123,7 @@ impl LocalCluster {
         Err(CliError::Failed(format!("{name} did not become ready within {} s", READY_MAX.as_secs())))
     }
 
-    /// Waits until all replicas have equal digests; false if they never do.
+    /// Waits until all replicas have equal digests. Returns `false` if they still differ after `limit`.
     pub async fn wait_equal(&self, limit: Duration) -> bool {
         let started = host::now();
         loop {
@@ -134,18 +137,18 @@ impl LocalCluster {
         }
     }
 
-    /// An error if a node ended that nobody stopped.
+    /// Returns an error if any node has exited unexpectedly.
     pub async fn check_alive(&self) -> Result<(), CliError> {
         let mut nodes = self.nodes.lock().await;
         nodes.values_mut().find_map(NodeProcess::unexpected_end).map_or(Ok(()), Err)
     }
 
-    /// The processes.
+    /// Returns the name and process ID of every node.
     pub async fn report(&self) -> Vec<NodeReport> {
         self.nodes.lock().await.values_mut().map(NodeProcess::report).collect()
     }
 
-    /// Ends a node at once, as a crash does.
+    /// Kills a node immediately, simulating a crash.
     pub async fn kill(&self, name: &str) -> Result<(), CliError> {
         self.state().node(name)?;
         let mut nodes = self.nodes.lock().await;
@@ -153,7 +156,7 @@ impl LocalCluster {
         node.kill().await
     }
 
-    /// Asks a node to stop and waits for it.
+    /// Stops a node gracefully and waits for it to exit.
     pub async fn stop_node(&self, name: &str) -> Result<(), CliError> {
         self.state().node(name)?;
         let mut nodes = self.nodes.lock().await;
@@ -161,7 +164,7 @@ impl LocalCluster {
         node.stop().await
     }
 
-    /// Stops a node if it runs, and starts it with its data.
+    /// Stops a node if it is running, and starts it again with its existing data.
     pub async fn restart(&self, name: &str) -> Result<(), CliError> {
         self.stop_node(name).await?;
         let config = self.plan.write_config(self.state().node(name)?, &self.links.routes(name))?;
@@ -170,7 +173,7 @@ impl LocalCluster {
         node.start(&config)
     }
 
-    /// Stops all nodes, at the same time.
+    /// Stops all nodes concurrently and waits for them to exit.
     pub async fn stop(&self) -> Result<(), CliError> {
         let mut nodes = self.nodes.lock().await;
         for node in nodes.values_mut() {
@@ -183,7 +186,7 @@ impl LocalCluster {
     }
 }
 
-/// A taken port is better told before nine nodes fail.
+/// Checks that every node's port is free, so that a conflict produces one clear error before any node starts.
 fn check_ports(state: &ClusterState) -> Result<(), CliError> {
     for node in &state.nodes {
         if let Err(error) = std::net::TcpListener::bind(&node.address) {

@@ -1,4 +1,4 @@
-//! The file by which other commands find a local cluster.
+//! The `cluster.json` file, which other commands read to find a local cluster.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,41 +8,42 @@ use serde::{Deserialize, Serialize};
 use crate::dev_ca::{CLIENT_NAME, TlsDir};
 use crate::error::CliError;
 
-/// Its name inside the cluster's folder.
+/// The name of the state file in the cluster's data directory.
 const FILE: &str = "cluster.json";
 
-/// What other commands need to know. Holds no secret, only where they are.
+/// The nodes and file paths that a command needs to connect to a cluster. It contains paths to secrets, but
+/// no secrets.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct ClusterState {
-    /// In every certificate.
+    /// The cluster ID, which appears in every certificate.
     pub cluster_id: String,
-    /// In the order given.
+    /// The region names. For a local cluster, they are in the order given on the command line.
     pub regions: Vec<String>,
-    /// In the order of regions.
+    /// All nodes, grouped by region in the order of `regions`.
     pub nodes: Vec<NodeEntry>,
-    /// The authority's certificate.
+    /// The path of the CA certificate.
     pub ca_file: PathBuf,
-    /// The client's certificate.
+    /// The path of the client certificate.
     pub cert_file: PathBuf,
-    /// The client's private key.
+    /// The path of the client's private key.
     pub key_file: PathBuf,
-    /// Where a running `sojourn up` takes commands.
+    /// The path of the Unix socket on which a running `sojourn up` accepts commands.
     pub control_socket: PathBuf,
 }
 
-/// One node.
+/// The name, region and address of one node.
 #[derive(Clone, Debug, Eq, PartialEq, Serialize, Deserialize)]
 pub struct NodeEntry {
-    /// For example "eu-1".
+    /// The node's name, such as `eu-1`.
     pub name: String,
-    /// For example "eu".
+    /// The node's region, such as `eu`.
     pub region: String,
-    /// `host:port`.
+    /// The node's gRPC address, as `host:port`.
     pub address: String,
 }
 
 impl ClusterState {
-    /// Reads the file of a folder; none if there is no cluster yet.
+    /// Reads the state file in `dir`, or returns `None` if the directory contains no cluster.
     pub fn find(dir: &Path) -> Result<Option<Self>, CliError> {
         let path = dir.join(FILE);
         let text = match fs::read_to_string(&path) {
@@ -52,11 +53,12 @@ impl ClusterState {
         };
         let Self { cluster_id, regions, nodes, .. } = serde_json::from_str(&text)
             .map_err(|error| CliError::Failed(format!("{} is corrupt: {error}", path.display())))?;
-        // The stored paths are for other programs. They are wrong once the directory has been moved or copied.
+        // Ignore the stored paths, which exist for other programs. They are wrong if the directory has been
+        // moved or copied.
         Ok(Some(Self::in_directory(dir, cluster_id, regions, nodes)))
     }
 
-    /// Reads the file of a folder.
+    /// Reads the state file in `dir`, and fails if the directory contains no cluster.
     pub fn read(dir: &Path) -> Result<Self, CliError> {
         Self::find(dir)?.ok_or_else(|| {
             CliError::Unreachable(format!(
@@ -67,7 +69,7 @@ impl ClusterState {
         })
     }
 
-    /// Writes the file, whole or not at all.
+    /// Atomically writes the state file to `dir`.
     pub(crate) fn write(&self, dir: &Path) -> Result<(), CliError> {
         let (path, fresh) = (dir.join(FILE), dir.join("cluster.json.new"));
         let text = serde_json::to_string_pretty(self).unwrap_or_default();
@@ -76,7 +78,8 @@ impl ClusterState {
             .map_err(|error| CliError::file("cannot write", &path, error))
     }
 
-    /// A new cluster in a folder.
+    /// Creates the state of a new local cluster in `dir`. Its nodes get consecutive ports starting at
+    /// `base_port`.
     pub fn new(dir: &Path, regions: Vec<String>, nodes_per_region: u16, base_port: u16) -> Self {
         let named =
             regions.iter().flat_map(|region| (1..=nodes_per_region).map(move |index| (region, index)));
@@ -102,12 +105,12 @@ impl ClusterState {
         }
     }
 
-    /// The nodes of one region.
+    /// Returns the nodes in `region`.
     pub fn nodes_of<'a>(&'a self, region: &'a str) -> impl Iterator<Item = &'a NodeEntry> {
         self.nodes.iter().filter(move |node| node.region == region)
     }
 
-    /// Refuses a region that is not there.
+    /// Returns an error that lists the available regions if `region` is not one of them.
     pub fn check_region(&self, region: &str) -> Result<(), CliError> {
         if self.regions.iter().any(|known| known == region) {
             return Ok(());
@@ -118,7 +121,7 @@ impl ClusterState {
         )))
     }
 
-    /// One node by name.
+    /// Returns the node named `name`, or an error that lists the available nodes.
     pub fn node(&self, name: &str) -> Result<&NodeEntry, CliError> {
         self.nodes.iter().find(|node| node.name == name).ok_or_else(|| {
             let names: Vec<&str> = self.nodes.iter().map(|node| node.name.as_str()).collect();

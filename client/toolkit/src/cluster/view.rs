@@ -1,4 +1,4 @@
-//! What all nodes say about themselves, and whether their replicas agree.
+//! Collects the status of all nodes, and compares their partition digests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,18 +13,18 @@ use super::place::Place;
 use super::state::{ClusterState, NodeEntry};
 use crate::error::CliError;
 
-/// One node and what it answered.
+/// A node together with the result of requesting its status.
 #[derive(Clone, Debug)]
 pub struct NodeView {
-    /// The node.
+    /// The node's name, region and address.
     pub node: NodeEntry,
-    /// Whether it votes in Raft. Only [`views_of`] finds this out.
+    /// Whether the node votes in Raft. Only [`fetch_member_views`] sets this; it is `false` otherwise.
     pub is_voter: bool,
-    /// Its status, or why there is none.
+    /// The node's status, or the error message if the request failed.
     pub status: Result<GetStatusResponse, String>,
 }
 
-/// Asks every node at the same time.
+/// Requests the status of every node concurrently, optionally with partition digests.
 pub(crate) async fn views(client: &Client, state: &ClusterState, digests: bool) -> Vec<NodeView> {
     let ask = async |node: &NodeEntry| NodeView {
         node: node.clone(),
@@ -34,7 +34,7 @@ pub(crate) async fn views(client: &Client, state: &ClusterState, digests: bool) 
     join_all(state.nodes.iter().map(ask)).await
 }
 
-/// Asks every member of a cluster that may be any one.
+/// Connects to a local or remote cluster and requests the status of every member that has not been removed.
 pub async fn views_of(place: &Place, timeout: Duration, digests: bool) -> Result<Vec<NodeView>, CliError> {
     let mut state = place.state().await?;
     let client = client(&state, None, timeout).await?;
@@ -47,8 +47,10 @@ pub async fn views_of(place: &Place, timeout: Duration, digests: bool) -> Result
     Ok(views)
 }
 
-/// The folder of a local cluster still names the nodes that were removed.
+/// Drops removed members from `state`, because a local cluster's state file still lists them.
 fn forget_removed(state: &mut ClusterState, members: &[Member]) {
+    // A new member can reuse a removed member's name, so drop a node only if every member with that name was
+    // removed.
     state.nodes.retain(|node| {
         let mut namesakes = members.iter().filter(|member| member.name == node.name).peekable();
         namesakes.peek().is_none() || namesakes.any(|member| member.state() != NodeState::Removed)
@@ -56,12 +58,12 @@ fn forget_removed(state: &mut ClusterState, members: &[Member]) {
 }
 
 impl NodeView {
-    /// Whether it takes calls.
+    /// Returns whether the node responded and is ready to serve requests.
     pub fn is_ready(&self) -> bool {
         self.status.as_ref().is_ok_and(|status| status.ready)
     }
 
-    /// Whether it takes calls, in a word or two.
+    /// Returns `ready`, `not ready` or `unreachable`.
     pub fn state(&self) -> &'static str {
         match &self.status {
             Ok(status) if status.ready => "ready",
@@ -70,7 +72,7 @@ impl NodeView {
         }
     }
 
-    /// The state and why.
+    /// Returns the state label, followed by the reasons if the node is not ready.
     pub fn readiness(&self) -> String {
         match &self.status {
             Ok(status) if !status.ready => format!("not ready: {}", status.not_ready_reasons.join("; ")),
@@ -78,20 +80,21 @@ impl NodeView {
         }
     }
 
-    /// How many sessions live there; a node of an older release counts all its records.
+    /// Returns the number of live sessions on the node. For a node of an older release, returns its total
+    /// record count instead.
     pub fn live_sessions(&self) -> Option<u64> {
         let status = self.status.as_ref().ok()?;
         Some(status.live_sessions.unwrap_or(status.sessions))
     }
 
-    /// Its largest replication lag, in milliseconds.
+    /// Returns the node's largest replication lag to any peer, in milliseconds.
     pub fn lag_ms(&self) -> u64 {
         let peers = self.status.as_ref().map(|status| status.peers.as_slice()).unwrap_or_default();
         peers.iter().map(|peer| peer.lag_ms).max().unwrap_or(0)
     }
 }
 
-/// Whether all nodes take calls and agree on a layout that no change is under way of.
+/// Returns whether all nodes are ready and have the same layout, with no rebalancing in progress.
 pub(crate) fn are_settled(views: &[NodeView]) -> bool {
     let layouts: BTreeSet<(u64, u64)> = views
         .iter()
@@ -102,27 +105,28 @@ pub(crate) fn are_settled(views: &[NodeView]) -> bool {
     one && views.iter().all(NodeView::is_ready)
 }
 
-/// Whether the replicas of every partition have equal digests.
+/// The result of comparing the digests of every partition's replicas.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Comparison {
-    /// Partitions with more than one replica that answered.
+    /// The number of partitions for which at least two replicas returned a digest.
     pub compared: usize,
-    /// Partitions of which one replica alone answered.
+    /// The number of partitions for which only one replica returned a digest.
     pub alone: usize,
-    /// Partitions whose replicas differ, with the nodes of each digest.
+    /// The partitions whose replicas differ. Each maps to its node names, grouped by digest.
     pub differing: BTreeMap<u32, Vec<Vec<String>>>,
-    /// Nodes that gave no digests.
+    /// The names of the nodes that returned no digests.
     pub silent: Vec<String>,
 }
 
 impl Comparison {
-    /// Whether every node answered and all replicas agree. One replica agrees with itself.
+    /// Returns whether every node returned digests and all replicas match. A partition with a single replica
+    /// counts as matching.
     pub fn agrees(&self) -> bool {
         self.compared + self.alone > 0 && self.differing.is_empty() && self.silent.is_empty()
     }
 }
 
-/// Compares the digests that all nodes gave.
+/// Compares each partition's digest across all the nodes in `views`.
 pub fn compare_digests(views: &[NodeView]) -> Comparison {
     let mut comparison = Comparison::default();
     let mut partitions: BTreeMap<u32, BTreeMap<Bytes, Vec<String>>> = BTreeMap::new();

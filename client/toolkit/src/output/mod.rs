@@ -1,7 +1,7 @@
-//! What is printed: text for people, or one JSON document for programs.
+//! Prints the CLI's output, either as human-readable text or as JSON.
 //!
-//! People read on terminals, so nothing that a user or an application wrote reaches one as it
-//! is: every line, note, table and error goes through [`plain`].
+//! Text from users or applications must never reach a terminal unescaped, so every line, note, table and
+//! error passes through [`plain`].
 
 mod plain;
 mod table;
@@ -24,43 +24,43 @@ pub enum Format {
     Json,
 }
 
-/// The one way to print.
+/// Prints a command's results, notes and errors in the selected format.
 #[derive(Clone, Debug)]
 pub struct Output {
     format: Format,
 }
 
 impl Output {
-    /// Prints in this format.
+    /// Creates a printer for `format`.
     pub fn new(format: Format) -> Self {
         Self { format }
     }
 
-    /// Whether a program reads the output.
+    /// Returns whether the output format is JSON.
     pub fn is_json(&self) -> bool {
         self.format == Format::Json
     }
 
-    /// Whether a person watches a terminal.
+    /// Returns whether the output is human-readable text that goes to a terminal.
     pub fn is_interactive(&self) -> bool {
         !self.is_json() && io::stdout().is_terminal()
     }
 
-    /// A line for people; nothing in JSON. It stays one line.
+    /// Prints one line to standard output, escaping any line breaks in `text`. Does nothing in JSON mode.
     pub fn line(&self, text: impl AsRef<str>) {
         if !self.is_json() {
             print(&mut io::stdout().lock(), &plain(text.as_ref()));
         }
     }
 
-    /// A table for people; nothing in JSON.
+    /// Prints a table to standard output. Does nothing in JSON mode.
     pub fn table(&self, table: &Table) {
         for row in table.render() {
             self.line(row);
         }
     }
 
-    /// One JSON document for programs; nothing for people.
+    /// Prints `value` as indented JSON. Does nothing in text mode.
     pub fn json(&self, value: &impl Serialize) {
         if self.is_json() {
             let text = serde_json::to_string_pretty(value).unwrap_or_default();
@@ -68,7 +68,7 @@ impl Output {
         }
     }
 
-    /// One JSON document on one line, for output that goes on.
+    /// Prints `value` as a single line of JSON, for streaming output. Does nothing in text mode.
     pub fn json_line(&self, value: &impl Serialize) {
         if self.is_json() {
             let text = serde_json::to_string(value).unwrap_or_default();
@@ -76,21 +76,21 @@ impl Output {
         }
     }
 
-    /// Bytes as they are, in either format.
+    /// Writes bytes to standard output without escaping, in either format.
     pub fn raw(&self, bytes: &[u8]) {
         let mut out = io::stdout().lock();
-        // A reader that went away (`| head`) is no error of this command.
+        // Ignore errors: a closed pipe (`| head`) is not a failure of this command.
         let _ = out.write_all(bytes).and_then(|()| out.flush());
     }
 
-    /// A note beside the result, on standard error.
+    /// Prints an informational message to standard error. Does nothing in JSON mode.
     pub fn note(&self, text: impl AsRef<str>) {
         if !self.is_json() {
             print(&mut io::stderr().lock(), &plain(text.as_ref()));
         }
     }
 
-    /// Why the command failed, on standard error.
+    /// Prints an error to standard error, as text or JSON, with credentials redacted.
     pub fn error(&self, error: &CliError) {
         let text = if self.is_json() {
             error.to_json().to_string()
@@ -102,20 +102,21 @@ impl Output {
         } else {
             format!("error: {error}")
         };
-        // A partial result names no address, and its session ID must stay intact.
+        // Do not redact a partial success: it contains no address, and its session ID must stay intact.
         let text =
             if matches!(error, CliError::Partial(_)) { text } else { sojourn_net::hide_credentials(&text) };
-        // The end of a node's log may follow: the lines are the command's own.
+        // Keep the line breaks, which come from the command itself. The message may include the tail of a
+        // node's log.
         text.lines().for_each(|line| print(&mut io::stderr().lock(), &plain(line)));
     }
 }
 
 fn print(out: &mut impl Write, text: &str) {
-    // A reader that went away (`| head`) is no error of this command.
+    // Ignore errors: a closed pipe (`| head`) is not a failure of this command.
     let _ = writeln!(out, "{text}");
 }
 
-/// Bytes for people: 1536 is "1.5 KiB".
+/// Formats a byte count with a binary unit, such as "1.5 KiB" for 1,536.
 pub fn human_bytes(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut value = bytes as f64;

@@ -1,10 +1,10 @@
-//! Text that users and applications wrote, as a terminal may show it.
+//! Escapes untrusted text so that it is safe to print on a terminal.
 
 use std::borrow::Cow;
 
-/// The text on one line that draws nothing: control characters, line breaks included, are shown
-/// as escapes, and so is what turns the direction of the text around it. All else stays as it is,
-/// quotes and backslashes too, so that JSON can be copied.
+/// Escapes control characters, line breaks and bidirectional overrides, so that `text` stays on one line and
+/// cannot control the terminal. Leaves everything else unchanged, including quotes and backslashes, so that
+/// printed JSON can be copied.
 pub fn plain(text: &str) -> Cow<'_, str> {
     if !text.contains(is_drawing) {
         return Cow::Borrowed(text);
@@ -20,8 +20,9 @@ pub fn plain(text: &str) -> Cow<'_, str> {
     Cow::Owned(shown)
 }
 
-/// Controls (C0, DEL, C1), line and paragraph separators, embeddings, overrides and isolates. Joiners
-/// and direction marks stay: names in many languages need them.
+/// Returns whether `character` is a control character (C0, DEL, C1), a line or paragraph separator, or a
+/// bidirectional embedding, override or isolate. Joiners and direction marks are not escaped, because names
+/// in many languages need them.
 fn is_drawing(character: char) -> bool {
     character.is_control()
         || matches!(character, '\u{2028}' | '\u{2029}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

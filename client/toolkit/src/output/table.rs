@@ -1,25 +1,26 @@
-//! Columns of text.
+//! Renders text tables with aligned columns.
 
 use super::plain::plain;
 
-/// Columns of text, as wide as their widest cell. Each row is one line, whatever its cells hold.
+/// A text table whose columns are as wide as their widest cell. Cells are escaped, so each row is exactly one
+/// line.
 #[derive(Debug, Default)]
 pub struct Table {
     rows: Vec<Vec<String>>,
 }
 
 impl Table {
-    /// A table with these headings.
+    /// Creates a table with the given column headings.
     pub fn new<const N: usize>(headings: [&str; N]) -> Self {
         Self { rows: vec![headings.iter().map(|heading| (*heading).to_owned()).collect()] }
     }
 
-    /// Adds a row.
+    /// Appends a row, escaping control characters in its cells.
     pub fn row<const N: usize>(&mut self, cells: [String; N]) {
         self.rows.push(cells.iter().map(|cell| plain(cell).into_owned()).collect());
     }
 
-    /// The lines, without trailing blanks.
+    /// Renders the table as lines without trailing spaces.
     pub fn render(&self) -> Vec<String> {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let widths: Vec<usize> = (0..columns).map(|column| self.width(column)).collect();

@@ -1,4 +1,4 @@
-//! One direction of the link between two regions.
+//! One direction of an emulated WAN link between two regions.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -12,15 +12,15 @@ use tokio::time::Instant;
 use super::shape::{Lane, Shape, Wire};
 use crate::host;
 
-/// What a link does with bytes.
+/// Whether an emulated link forwards, holds or rejects traffic.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LinkMode {
-    /// They pass.
+    /// The link forwards traffic normally.
     Up,
-    /// They wait, and connections hang, until the link is healed.
+    /// The link is partitioned. Traffic is held and connections hang until the link is healed.
     Cut,
-    /// Connections break, new ones are refused.
+    /// The link closes existing connections and rejects new ones.
     Reset,
 }
 
@@ -35,7 +35,7 @@ pub struct Link {
 }
 
 impl Link {
-    /// A link that is up.
+    /// Creates a link in the `Up` mode.
     pub(crate) fn new(shape: Shape) -> Self {
         Self {
             shape,
@@ -46,27 +46,27 @@ impl Link {
         }
     }
 
-    /// Its properties.
+    /// Returns the link's latency, jitter and bandwidth limit.
     pub(crate) fn shape(&self) -> Shape {
         self.shape
     }
 
-    /// What it does now.
+    /// Returns the link's current mode.
     pub(crate) fn mode(&self) -> LinkMode {
         *self.mode.borrow()
     }
 
-    /// Bytes that entered it since it was made.
+    /// Returns the total bytes that have entered the link.
     pub(crate) fn bytes_total(&self) -> u64 {
         self.bytes_total.load(Ordering::Relaxed)
     }
 
-    /// Cuts or heals it.
+    /// Sets the link's mode, which also applies to existing connections.
     pub(crate) fn set_mode(&self, mode: LinkMode) {
         self.mode.send_replace(mode);
     }
 
-    /// When bytes that enter now arrive at the other end.
+    /// Counts `bytes` as sent now, and returns the time at which they arrive at the other end.
     pub(crate) fn schedule(&self, lane: &mut Lane, bytes: usize) -> Instant {
         self.bytes_total.fetch_add(bytes as u64, Ordering::Relaxed);
         let sent_at = self.wire.lock().sent_at(host::now(), bytes, &self.shape);
@@ -74,8 +74,8 @@ impl Link {
         lane.arrives_at(sent_at, &self.shape, draw)
     }
 
-    /// Waits until the bytes due at this moment may leave: what a cut held
-    /// back takes the way once more after the heal.
+    /// Waits until `arrival` and until the link is up. Data held by a network partition incurs the link's
+    /// latency again after the partition heals.
     pub(crate) async fn deliver(&self, due: Instant) {
         tokio::time::sleep_until(due).await;
         let mut mode = self.mode.subscribe();
@@ -87,7 +87,7 @@ impl Link {
         }
     }
 
-    /// Waits until connections must break.
+    /// Waits until the link enters the `Reset` mode, in which connections must close.
     pub(crate) async fn broken(&self) {
         let mut mode = self.mode.subscribe();
         // The sender lives as long as this link, so an error cannot happen.

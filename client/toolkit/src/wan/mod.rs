@@ -1,5 +1,5 @@
-//! Links between regions that are slower than the machine they run on: TCP
-//! proxies that delay, limit and cut what passes.
+//! WAN emulation for local clusters: TCP proxies that add latency, limit bandwidth and simulate network
+//! partitions.
 
 mod link;
 mod proxy;

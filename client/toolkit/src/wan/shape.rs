@@ -1,29 +1,29 @@
-//! When bytes that enter a link leave it. Pure: the time and the random draw
-//! come from outside.
+//! Computes when data that enters an emulated link arrives. This module is pure: the caller supplies the time
+//! and the random jitter.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The properties of one direction of a link.
+/// The latency, jitter and bandwidth limit of one direction of a link.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
 pub(crate) struct Shape {
-    /// One-way delay.
+    /// The one-way latency.
     pub(crate) delay: Duration,
-    /// Largest deviation from the delay, either way.
+    /// The maximum random deviation from `delay`, in either direction.
     pub(crate) jitter: Duration,
-    /// Bytes a second; none: unlimited.
+    /// The bandwidth limit in bytes per second, or `None` if unlimited.
     pub(crate) bandwidth_bytes: Option<u64>,
 }
 
-/// The wire of a link, which all its connections share: one chunk is on it at a time.
+/// Enforces a link's bandwidth limit across all its connections by transmitting one chunk at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Wire {
     free_at: Option<Instant>,
 }
 
 impl Wire {
-    /// When the last of these bytes has been put on the wire.
+    /// Queues `bytes` behind earlier chunks, and returns the time at which their transmission ends.
     pub(crate) fn sent_at(&mut self, now: Instant, bytes: usize, shape: &Shape) -> Instant {
         let Some(rate) = shape.bandwidth_bytes else { return now };
         let start = self.free_at.map_or(now, |free_at| free_at.max(now));
@@ -33,14 +33,15 @@ impl Wire {
     }
 }
 
-/// One direction of one connection: its bytes keep their order.
+/// Computes arrival times for one direction of one connection, so that jitter never reorders its chunks.
 #[derive(Debug, Default)]
 pub(crate) struct Lane {
     last: Option<Instant>,
 }
 
 impl Lane {
-    /// When bytes arrive that were on the wire at `sent_at`. `draw` is in -1 to 1.
+    /// Returns the arrival time of a chunk transmitted at `sent_at`, which is never before the previous
+    /// chunk's. `jitter_factor` scales the jitter and ranges from -1 to 1.
     pub(crate) fn arrives_at(&mut self, sent_at: Instant, shape: &Shape, draw: f64) -> Instant {
         let deviation = shape.jitter.as_secs_f64() * draw.clamp(-1.0, 1.0);
         let delay = (shape.delay.as_secs_f64() + deviation).max(0.0);

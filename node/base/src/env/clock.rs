@@ -1,20 +1,21 @@
-//! Time.
+//! The clock abstraction, and its implementation with the system clocks.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use super::cpu::process_cpu_us;
 
-/// One moment, by both clocks of a node.
+/// A reading of both the monotonic clock and the wall clock at the same instant.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// As [`Clock::monotonic`].
+    /// The monotonic time, from [`Clock::monotonic`].
     pub monotonic: Duration,
-    /// As [`Clock::wall_ms`].
+    /// The wall-clock time in milliseconds since the Unix epoch, from [`Clock::wall_ms`].
     pub wall_ms: u64,
 }
 
 impl Now {
-    /// The wall clock less the monotonic one, in milliseconds: it changes only if one of them jumps or drifts.
+    /// Returns the wall-clock time minus the monotonic time, in milliseconds. The result changes only if a
+    /// clock jumps or drifts.
     #[must_use]
     pub fn wall_less_monotonic_ms(&self) -> i64 {
         let millis = |time: u128| i64::try_from(time).unwrap_or(i64::MAX);
@@ -22,20 +23,20 @@ impl Now {
     }
 }
 
-/// Wall, monotonic and CPU time of one node.
+/// A node's source of wall-clock, monotonic and CPU time.
 pub trait Clock: Send + Sync + 'static {
-    /// Milliseconds since the Unix epoch; may jump either way.
+    /// Returns the milliseconds since the Unix epoch. The value may jump forward or backward.
     fn wall_ms(&self) -> u64;
 
-    /// Time since some fixed moment before; never goes back.
+    /// Returns the time since an arbitrary fixed point. The value never decreases.
     fn monotonic(&self) -> Duration;
 
-    /// Both.
+    /// Reads both the monotonic clock and the wall clock.
     fn now(&self) -> Now {
         Now { monotonic: self.monotonic(), wall_ms: self.wall_ms() }
     }
 
-    /// CPU time used so far, in microseconds; 0 where nobody tells.
+    /// Returns the CPU time used so far in microseconds, or 0 if it is unavailable.
     fn cpu_us(&self) -> u64 {
         0
     }
@@ -48,7 +49,7 @@ pub struct SystemClock {
 }
 
 impl SystemClock {
-    /// Starts the monotonic clock at zero.
+    /// Creates a clock whose monotonic time starts at zero.
     #[must_use]
     #[allow(clippy::disallowed_methods, reason = "this is the seam")]
     pub fn new() -> Self {

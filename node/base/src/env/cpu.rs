@@ -1,18 +1,19 @@
-//! CPU time of this process, from the operating system's accounting.
+//! Reads the CPU time of this process from the operating system.
 
-/// One scheduler tick, in microseconds: Linux reports process times in 1/100 s
-/// on every architecture (`USER_HZ`).
+/// The length of one clock tick in microseconds. Linux reports process times in ticks of 1/100 s (`USER_HZ`).
 const TICK_US: u64 = 10_000;
 
-/// User and system time used by this process so far, in microseconds; 0 where
-/// the system does not tell (no `/proc`).
+/// Returns the user and system CPU time that this process has used, in microseconds. Returns 0 on systems
+/// without `/proc`.
 #[must_use]
 pub fn process_cpu_us() -> u64 {
     std::fs::read_to_string("/proc/self/stat").ok().and_then(|stat| parse(&stat)).unwrap_or(0)
 }
 
-/// proc(5): `utime` and `stime` are fields 14 and 15; the command in field 2 may hold spaces.
+/// Returns the sum of `utime` and `stime` (fields 14 and 15 of `/proc/self/stat`), in microseconds.
 fn parse(stat: &str) -> Option<u64> {
+    // The command name (field 2) may contain spaces and parentheses, so count fields from its closing
+    // parenthesis.
     let (_, after_command) = stat.rsplit_once(')')?;
     let mut fields = after_command.split_ascii_whitespace().skip(11);
     let user: u64 = fields.next()?.parse().ok()?;

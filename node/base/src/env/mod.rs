@@ -1,10 +1,10 @@
-//! The seams: everything that a node takes from the outside world.
+//! Abstractions over the clock, randomness, the network and task spawning, so that the simulator can replace
+//! them.
 //!
-//! The real ones bind in [`Environment::real`]; the simulation brings its own.
-//! Nothing outside this folder reads a clock, draws a random number, spawns a
-//! task or opens a socket by any other way (`clippy.toml` sees to it).
-//! Timers (`tokio::time::sleep`, `timeout`, `interval`) are used directly:
-//! the simulation controls tokio's time.
+//! [`Environment::real`] provides the production implementations. Code outside this module must use these
+//! abstractions to read a clock, generate a random number, spawn a task or open a socket; `clippy.toml`
+//! enforces this. Timers (`tokio::time::sleep`, `timeout`, `interval`) are used directly, because the
+//! simulator controls tokio's time.
 
 mod clock;
 mod cpu;
@@ -20,21 +20,21 @@ pub use network::{Connection, Endpoints, Listener, Network, TcpNetwork};
 pub use rng::{Rng, SeedableRng, SharedRng, StdRng};
 pub use spawn::{Spawn, TokioSpawn};
 
-/// Everything that a node takes from the outside world.
+/// A node's clock, random number generator, network and task spawner, all of which the simulator replaces.
 #[derive(Clone)]
 pub struct Environment {
-    /// Wall and monotonic time.
+    /// The source of wall-clock and monotonic time.
     pub clock: Arc<dyn Clock>,
-    /// Randomness.
+    /// The random number generator that all tasks share.
     pub rng: SharedRng,
-    /// Listening and connecting.
+    /// The network on which the node listens and connects.
     pub network: Arc<dyn Network>,
-    /// Tasks.
+    /// The spawner for background tasks and blocking work.
     pub spawn: Arc<dyn Spawn>,
 }
 
 impl Environment {
-    /// The real clock, the operating system's randomness, TCP and tokio.
+    /// Returns the production environment: the system clock, operating system randomness, TCP and tokio.
     #[must_use]
     pub fn real() -> Self {
         Self {

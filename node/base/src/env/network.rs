@@ -1,4 +1,4 @@
-//! Connections, below TLS.
+//! The network abstraction below TLS, and its TCP implementation.
 
 use std::io;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
-/// An accepted connection is probed after this much silence.
+/// How long an accepted connection may be idle before TCP keepalive probes start.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_PROBES: u32 = 3;
@@ -18,42 +18,43 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
 
-/// The two ends of an accepted connection, each as `host:port`.
+/// The remote and local addresses of an accepted connection, each as `host:port`.
 #[derive(Clone, Debug)]
 pub struct Endpoints {
-    /// The client's address, for logs and for slowing down password guessing.
+    /// The client's address, used for logging and for throttling password guessing.
     pub peer: String,
-    /// The address that the client reached. It is specific even if the listener has a wildcard address.
+    /// The local address that the client connected to. It is a specific address even if the listener is bound
+    /// to a wildcard.
     pub local: String,
 }
 
-/// Takes connections at one address.
+/// Accepts incoming connections on one address.
 #[async_trait]
 pub trait Listener: Send + 'static {
     /// Waits for the next connection.
     async fn accept(&mut self) -> io::Result<(Box<dyn Connection>, Endpoints)>;
 
-    /// The address that was bound, as `host:port`.
+    /// Returns the address that the listener is bound to, as `host:port`.
     fn local_address(&self) -> io::Result<String>;
 }
 
-/// A host's network.
+/// A host's interface to the network, for listening, connecting and resolving names.
 #[async_trait]
 pub trait Network: Send + Sync + 'static {
-    /// Binds `host:port`.
+    /// Starts listening on `address`, given as `host:port`.
     async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>>;
 
     /// Connects to `host:port`.
     async fn connect(&self, address: &str) -> io::Result<Box<dyn Connection>>;
 
-    /// What to connect to for a `host:port` whose host is a name, best first. A network that
-    /// connects by names has nothing to look up.
+    /// Resolves `host:port` to the addresses to connect to, in order of preference. The default
+    /// implementation returns `address` unchanged, for networks that connect by name.
     async fn resolve(&self, address: &str) -> io::Result<Vec<String>> {
         Ok(vec![address.to_owned()])
     }
 }
 
-/// TCP of the operating system.
+/// The real network, which uses the operating system's TCP sockets.
 #[derive(Debug)]
 pub struct TcpNetwork;
 
@@ -72,7 +73,8 @@ impl Listener for TcpListener {
     }
 }
 
-/// Has the kernel close the connection if the peer disappears without closing it, which frees its connection slot.
+/// Enables TCP keepalive, so that the kernel closes the connection if the peer disappears. This frees the
+/// peer's connection slot.
 fn detect_vanished_peer(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     // No probes are sent while data is unacknowledged, and retransmission alone takes 15 minutes to give up.

@@ -1,4 +1,4 @@
-//! Randomness.
+//! A shared random number generator that the simulator can seed.
 
 use std::sync::Arc;
 
@@ -6,29 +6,30 @@ use parking_lot::Mutex;
 pub use rand::rngs::StdRng;
 pub use rand::{Rng, SeedableRng};
 
-/// A source of randomness that many tasks share.
+/// A random number generator that many tasks share.
 ///
-/// `StdRng` is a cryptographically strong generator (ChaCha12), so session ids
-/// may be drawn from it as long as its seed comes from the operating system.
+/// `StdRng` (ChaCha12) is cryptographically secure, so it may generate session IDs as long as the operating
+/// system seeded it.
 #[derive(Clone)]
 pub struct SharedRng {
     inner: Arc<Mutex<StdRng>>,
 }
 
 impl SharedRng {
-    /// Seeded by the operating system.
+    /// Creates a generator that is seeded by the operating system.
     #[must_use]
     pub fn from_os() -> Self {
         Self { inner: Arc::new(Mutex::new(StdRng::from_os_rng())) }
     }
 
-    /// Seeded by hand, for simulation: never for real session ids.
+    /// Creates a deterministic generator for simulations. Never use it for real session IDs.
     #[must_use]
     pub fn from_seed(seed: u64) -> Self {
         Self { inner: Arc::new(Mutex::new(StdRng::seed_from_u64(seed))) }
     }
 
-    /// An independent generator; what one label draws does not move another's stream.
+    /// Derives an independent generator from this generator and `label`. Using the derived generator does not
+    /// affect any other.
     #[must_use]
     pub fn fork(&self, label: &str) -> StdRng {
         let mut seed: [u8; 32] = self.with(|rng| rng.random());
@@ -37,7 +38,7 @@ impl SharedRng {
         StdRng::from_seed(seed)
     }
 
-    /// Draws from the shared generator.
+    /// Calls `draw` with exclusive access to the shared generator.
     pub fn with<T>(&self, draw: impl FnOnce(&mut StdRng) -> T) -> T {
         draw(&mut self.inner.lock())
     }

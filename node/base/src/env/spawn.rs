@@ -1,4 +1,4 @@
-//! Tasks.
+//! The task spawning abstraction, and its tokio implementation.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -6,23 +6,24 @@ use std::pin::Pin;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
 
-/// Starts tasks; the simulation's implementation ties them to a simulated host.
+/// Spawns tasks and blocking work. The simulator's implementation ties each task to a simulated host.
 pub trait Spawn: Send + Sync + 'static {
-    /// Runs a task in the background until it ends or the runtime does.
+    /// Runs `task` in the background until it completes or the runtime shuts down.
     fn spawn(&self, name: &'static str, task: Pin<Box<dyn Future<Output = ()> + Send>>);
 
-    /// Runs work that may wait for a disk, where it does not hold up other tasks.
+    /// Runs blocking work, such as disk I/O, without stalling other tasks.
     fn blocking(&self, work: Box<dyn FnOnce() + Send>);
 
-    /// Runs a long computation on this thread, after moving other tasks off it. Simulated time stands still meanwhile.
+    /// Runs a long computation on this thread, after moving other tasks off the thread. Simulated time does
+    /// not advance meanwhile.
     fn compute(&self, work: &mut dyn FnMut()) {
         work();
     }
 }
 
 impl dyn Spawn {
-    /// The result of work that may wait for a disk; none if the runtime ends before. The work is done even if whoever waits
-    /// for it goes.
+    /// Runs blocking work and returns its result, or `None` if the runtime shuts down first. Once started,
+    /// the work completes even if the returned future is dropped.
     pub async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -33,7 +34,7 @@ impl dyn Spawn {
     }
 }
 
-/// Tasks on the current tokio runtime.
+/// Spawns tasks on the current tokio runtime.
 #[derive(Debug)]
 pub struct TokioSpawn;
 
@@ -52,6 +53,7 @@ impl Spawn for TokioSpawn {
 
     fn compute(&self, work: &mut dyn FnMut()) {
         match Handle::current().runtime_flavor() {
+            // `block_in_place` panics on a single-threaded runtime.
             RuntimeFlavor::MultiThread => tokio::task::block_in_place(work),
             _ => work(),
         }

@@ -1,37 +1,37 @@
-//! What tells one cluster key from another without saying anything of it.
+//! Key fingerprints, which identify a cluster key without revealing anything about it.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// The length of a fingerprint, in bytes.
 const BYTES: usize = 8;
 
-/// The fingerprint of a cluster key: short, and safe to show, to log and to send.
+/// A short identifier for a cluster key, which is safe to display, log and send to peers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct KeyFingerprint([u8; BYTES]);
 
-/// A text that is no fingerprint.
+/// A string could not be parsed as a key fingerprint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a fingerprint must be four groups of four hexadecimal digits")]
 pub struct NoFingerprint;
 
 impl KeyFingerprint {
-    /// From a hash that was made for this purpose alone.
+    /// Creates a fingerprint from the first bytes of `hash`. The hash must not be used for any other purpose,
+    /// because the fingerprint is public.
     pub(super) fn of_hash(hash: &[u8; 32]) -> Self {
         let mut bytes = [0; BYTES];
         bytes.copy_from_slice(&hash[..BYTES]);
         Self(bytes)
     }
 
-    /// From the wire or the disk; none if the length is another one.
+    /// Creates a fingerprint from its binary form. Returns `None` unless `bytes` is exactly 8 bytes long.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(Self)
     }
 
-    /// As it is sent and stored.
+    /// Returns the binary form of the fingerprint, which is sent to peers and stored on disk.
     #[must_use]
     pub fn to_bytes(self) -> Vec<u8> {
         self.0.to_vec()
@@ -64,6 +64,8 @@ impl TryFrom<String> for KeyFingerprint {
         let digits: String = text.chars().filter(|digit| *digit != '-').collect();
         let number = u64::from_str_radix(&digits, 16).map_err(|_| NoFingerprint)?;
         let fingerprint = Self(number.to_be_bytes());
+        // Accept only the canonical form. `from_str_radix` also allows a sign, uppercase letters and fewer
+        // digits.
         if fingerprint.to_string() == text { Ok(fingerprint) } else { Err(NoFingerprint) }
     }
 }

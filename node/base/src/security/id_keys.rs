@@ -1,8 +1,10 @@
-//! The keys that session ids are hashed with and access tokens are signed with. They can be replaced while sessions live.
+//! The ID keys, which hash session IDs and derive the signing keys of access tokens. They can be rotated
+//! without ending sessions.
 
 use super::{ClusterKey, KeyFingerprint};
 
-/// One key for new sessions and tokens, and others by which older ones are known.
+/// The current ID key, used for new sessions and tokens, and the additional keys that are accepted for
+/// existing ones.
 #[derive(Debug)]
 pub struct IdKeys {
     current: ClusterKey,
@@ -11,7 +13,8 @@ pub struct IdKeys {
 }
 
 impl IdKeys {
-    /// `cluster` tells which of them is the cluster key, if any is.
+    /// Creates the key set and drops duplicate keys. `cluster` is the fingerprint of the cluster key, which
+    /// may be one of the ID keys.
     #[must_use]
     pub fn new(current: ClusterKey, others: Vec<ClusterKey>, cluster: KeyFingerprint) -> Self {
         let mut keys = Self { current, others: Vec::new(), cluster };
@@ -27,14 +30,15 @@ impl IdKeys {
         std::iter::once(&self.current).chain(&self.others)
     }
 
-    /// The secret of [`crate::session::Key::derive`] for new sessions, and those of others.
+    /// Returns the secrets for [`crate::session::Key::derive`]: the current key's secret, for new sessions,
+    /// and the secrets of the additional keys.
     #[must_use]
     pub fn session_secrets(&self) -> ([u8; 32], Vec<[u8; 32]>) {
         (self.current.session_secret(), self.others.iter().map(ClusterKey::session_secret).collect())
     }
 
-    /// Secrets that the keys of access tokens are made of, each with its name, the one that signs first. That of the
-    /// cluster key has no name.
+    /// Returns the name and the token signing secret of each key, starting with the current key, which signs
+    /// new tokens. The name is the key's fingerprint, or empty for the cluster key.
     #[must_use]
     pub fn token_secrets(&self) -> Vec<(String, [u8; 32])> {
         let named = |key: &ClusterKey| {
@@ -44,7 +48,7 @@ impl IdKeys {
         self.all().map(named).collect()
     }
 
-    /// What tells them from others, that for new sessions first.
+    /// Returns the fingerprints of all keys, starting with the current key.
     #[must_use]
     pub fn fingerprints(&self) -> Vec<String> {
         self.all().map(|key| key.fingerprint().to_string()).collect()

@@ -1,5 +1,5 @@
-//! Identities in certificates: exactly one URI name,
-//! `sojourn://<cluster id>/node/<region>/<name>` or `sojourn://<cluster id>/client/<name>`.
+//! Parses the identity in a certificate. A certificate must have exactly one URI subject alternative name
+//! (SAN): `sojourn://<cluster id>/node/<region>/<name>` or `sojourn://<cluster id>/client/<name>`.
 
 use std::fmt;
 
@@ -8,81 +8,81 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 const SCHEME: &str = "sojourn://";
 
-/// Longest cluster id, region or name, in bytes.
+/// Maximum length of a cluster ID, region name, node name or client name, in bytes.
 pub const NAME_BYTES_MAX: usize = 64;
 
-/// A verified caller. On the server it is a request extension.
+/// The identity in a verified certificate. The server attaches it to each request as an extension.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum PeerIdentity {
     /// A node of the cluster.
     Node {
-        /// Its name, unique in the cluster.
+        /// The node's name, which is unique in the cluster.
         name: String,
-        /// Its region.
+        /// The node's region.
         region: String,
     },
-    /// An application or an operator.
+    /// A client, which is an application or an operator.
     Client {
-        /// The name in its certificate.
+        /// The client name from the certificate.
         name: String,
     },
 }
 
-/// Why a certificate does not name a peer of this cluster.
+/// The reason why a certificate has no valid identity for this cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityError {
-    /// Not an X.509 certificate.
+    /// The bytes are not a valid X.509 certificate.
     #[error("cannot parse the certificate")]
     Unreadable,
-    /// None, or more than one.
+    /// The certificate has no URI SAN, or more than one.
     #[error("the certificate has {count} URI subject alternative names, but it must have exactly one")]
     UriNames {
-        /// How many.
+        /// The number of URI SANs in the certificate.
         count: usize,
     },
-    /// The name does not have the form of an identity.
+    /// The URI SAN is not a valid node or client identity.
     #[error(
         "the certificate's URI name {uri:?} must be sojourn://<cluster id>/node/<region>/<name> or \
          sojourn://<cluster id>/client/<name>, where each name is 1 to 64 characters from [a-z0-9_.-]"
     )]
     Malformed {
-        /// What it is.
+        /// The invalid URI, truncated to 256 characters.
         uri: String,
     },
-    /// A certificate of another cluster.
+    /// The certificate was issued for a different cluster.
     #[error("the certificate is for cluster {actual:?}, but this is cluster {expected:?}")]
     ForeignCluster {
-        /// This cluster.
+        /// This node's cluster ID.
         expected: String,
-        /// The certificate's.
+        /// The cluster ID in the certificate.
         actual: String,
     },
-    /// No certificate was shown.
+    /// The peer presented no certificate.
     #[error("no certificate was presented")]
     Missing,
 }
 
 impl PeerIdentity {
-    /// The identity in a certificate (DER) that has been verified already.
+    /// Extracts the identity from a DER certificate. The caller must have verified the certificate already.
     ///
     /// # Errors
-    /// If it does not have exactly one well-formed URI name of this cluster.
+    /// Fails unless the certificate has exactly one well-formed URI SAN, and that URI names `cluster_id`.
     pub fn from_certificate(der: &[u8], cluster_id: &str) -> Result<Self, IdentityError> {
         Self::parse(&uri_of(der)?, cluster_id)
     }
 
-    /// The cluster, and the identity in it, that a certificate (DER) names.
+    /// Extracts the cluster ID and the identity from a DER certificate of any cluster.
     ///
     /// # Errors
-    /// If it does not have exactly one well-formed URI name.
+    /// Fails unless the certificate has exactly one well-formed URI SAN.
     pub fn read(der: &[u8]) -> Result<(String, Self), IdentityError> {
         Self::parse_any(&uri_of(der)?)
     }
 
-    /// Parses a URI name.
+    /// Parses an identity URI.
     ///
     /// # Errors
-    /// If it is malformed or names another cluster.
+    /// Fails if the URI is malformed, or names a cluster other than `cluster_id`.
     pub fn parse(uri: &str, cluster_id: &str) -> Result<Self, IdentityError> {
         let (actual, identity) = Self::parse_any(uri)?;
         if actual != cluster_id {
@@ -109,7 +109,7 @@ impl PeerIdentity {
         Ok((cluster.to_owned(), identity))
     }
 
-    /// The URI name for a certificate.
+    /// Formats this identity as the URI SAN for a certificate.
     #[must_use]
     pub fn uri(&self, cluster_id: &str) -> String {
         match self {
@@ -119,7 +119,7 @@ impl PeerIdentity {
     }
 }
 
-/// The one URI name of a certificate.
+/// Returns the URI SAN of a DER certificate. Fails unless there is exactly one.
 fn uri_of(der: &[u8]) -> Result<String, IdentityError> {
     let (_, certificate) = X509Certificate::from_der(der).map_err(|_| IdentityError::Unreadable)?;
     let names = certificate.subject_alternative_name().map_err(|_| IdentityError::Unreadable)?;
@@ -143,8 +143,8 @@ impl fmt::Display for PeerIdentity {
     }
 }
 
-/// Whether a text may be a cluster id, a region, or the name of a node or client:
-/// 1 to 64 characters of `[a-z0-9_.-]`.
+/// Returns whether `name` is a valid cluster ID, region name, node name or client name: 1 to 64 characters
+/// from `[a-z0-9_.-]`.
 #[must_use]
 pub fn valid_name(name: &str) -> bool {
     let allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_' | b'.' | b'-');

@@ -1,4 +1,4 @@
-//! The cluster key, and what is derived from it.
+//! The cluster key, and the keys that are derived from it for each purpose.
 
 use std::path::Path;
 
@@ -13,35 +13,35 @@ const TOKEN_CONTEXT: &str = "sojourn 2026-12 token signing v1";
 const AUDIT_CONTEXT: &str = "sojourn 2026-12 audit log v1";
 const FINGERPRINT_CONTEXT: &str = "sojourn 2026-12 cluster key fingerprint v1";
 
-/// 32 secret bytes that all nodes of a cluster share. Zeroed when dropped.
+/// The 32-byte secret that all nodes of a cluster share. Its memory is zeroed on drop.
 pub struct ClusterKey {
     bytes: [u8; 32],
 }
 
-/// Why a key file cannot be used. Never holds what the file contains.
+/// An error from reading a key file. It never includes the file's contents.
 #[derive(Debug, thiserror::Error)]
 pub enum KeyError {
     /// The file cannot be read.
     #[error("cannot read the key file {path}: {detail}")]
     Unreadable {
-        /// The file.
+        /// The path of the key file.
         path: String,
-        /// What the system said.
+        /// The underlying I/O error message.
         detail: String,
     },
-    /// The file holds something else.
+    /// The file does not contain exactly 64 hexadecimal digits.
     #[error("the key file {path} must contain exactly 64 hexadecimal digits (32 bytes)")]
     Malformed {
-        /// The file.
+        /// The path of the key file.
         path: String,
     },
 }
 
 impl ClusterKey {
-    /// Reads a key file: 64 hexadecimal digits, white space around them is ignored.
+    /// Reads a key file that contains 64 hexadecimal digits. Surrounding whitespace is ignored.
     ///
     /// # Errors
-    /// If it cannot be read or holds something else.
+    /// Fails if the file cannot be read or has any other content.
     pub fn read(path: &Path) -> Result<Self, KeyError> {
         let shown = || text::display_path(path);
         let text = text::read(path)
@@ -50,7 +50,7 @@ impl ClusterKey {
         key.ok_or_else(|| KeyError::Malformed { path: shown() })
     }
 
-    /// From 64 hexadecimal digits.
+    /// Parses a key from exactly 64 hexadecimal digits. Returns `None` for any other input.
     #[must_use]
     pub fn parse(hex: &str) -> Option<Self> {
         let digits = hex.as_bytes();
@@ -64,31 +64,31 @@ impl ClusterKey {
         Some(Self { bytes })
     }
 
-    /// The secret of [`crate::session::Key::derive`].
+    /// Derives the secret with which [`crate::session::Key::derive`] hashes session IDs.
     #[must_use]
     pub fn session_secret(&self) -> [u8; 32] {
         blake3::derive_key(SESSION_KEY_CONTEXT, &self.bytes)
     }
 
-    /// The key that seals values at rest.
+    /// Derives the key that encrypts data at rest.
     #[must_use]
     pub fn at_rest_key(&self) -> [u8; 32] {
         blake3::derive_key(AT_REST_CONTEXT, &self.bytes)
     }
 
-    /// The key that seals the lines of audit logs.
+    /// Derives the key that authenticates the lines of the audit log.
     #[must_use]
     pub fn audit_key(&self) -> [u8; 32] {
         blake3::derive_key(AUDIT_CONTEXT, &self.bytes)
     }
 
-    /// The secret that the keys of access tokens are made of.
+    /// Derives the secret from which the signing keys of access tokens are generated.
     #[must_use]
     pub fn token_secret(&self) -> [u8; 32] {
         blake3::derive_key(TOKEN_CONTEXT, &self.bytes)
     }
 
-    /// Tells this key from others and says nothing of it.
+    /// Derives a fingerprint that identifies this key without revealing it.
     #[must_use]
     pub fn fingerprint(&self) -> KeyFingerprint {
         let material = if sojourn_model::injected_bug!(KeysLookAlike) { [0; 32] } else { self.bytes };

@@ -1,4 +1,4 @@
-//! Who is calling, what it may do, and the keys of the cluster.
+//! Certificate identities, TLS configuration, passwords, and the cluster's secret keys.
 
 mod fingerprint;
 mod id_keys;

@@ -1,4 +1,4 @@
-//! What others will refuse in a node's own certificate, found out before they do.
+//! Checks a node's own certificate for problems that would make peers reject it.
 
 use std::sync::Arc;
 
@@ -11,20 +11,22 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::tls::{Parts, provider};
 
-/// When a certificate expires, in milliseconds since the Unix epoch; 0 if it cannot be read.
+/// Returns the certificate's expiry time in milliseconds since the Unix epoch, or 0 if the certificate cannot
+/// be parsed.
 pub(super) fn expires_at_ms(leaf: &[u8]) -> u64 {
     let read = X509Certificate::from_der(leaf).ok();
     let seconds = read.map_or(0, |(_, certificate)| certificate.validity().not_after.timestamp());
     u64::try_from(seconds).unwrap_or_default().saturating_mul(1_000)
 }
 
-/// Shows the certificate to the same checks that peers make, as a server at `host` and as a client.
+/// Verifies the node's certificate as peers would, both as a server at `host` and as a client. Returns a
+/// message for each problem.
 pub(super) fn problems(parts: &Parts, host: &str, now: UnixTime) -> Vec<String> {
     let Some((leaf, intermediates)) = parts.chain.split_first() else { return Vec::new() };
     let refusals =
         [as_server(parts, leaf, intermediates, host, now), as_client(parts, leaf, intermediates, now)];
     let mut told: Vec<String> = refusals.into_iter().filter_map(Result::err).collect();
-    // Most of what is wrong is wrong for both.
+    // Most problems fail both checks with the same message.
     told.dedup();
     told
 }
@@ -57,7 +59,7 @@ fn as_client(
     verified.map(drop).map_err(|error| remedy(&error, "clientAuth", ""))
 }
 
-/// What is wrong, and what a new certificate must have.
+/// Returns a message that explains a certificate verification error and how to fix it.
 fn remedy(error: &rustls::Error, usage: &str, host: &str) -> String {
     use CertificateError as E;
     let rustls::Error::InvalidCertificate(problem) = error else { return error.to_string() };

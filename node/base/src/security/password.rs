@@ -1,4 +1,4 @@
-//! Passwords in files, which may change while the node runs.
+//! Reads passwords from files, and reloads them while the node runs.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -7,23 +7,24 @@ use parking_lot::Mutex;
 use sojourn_files::text;
 use tokio_util::sync::CancellationToken;
 
-/// A shorter one could be guessed.
+/// Minimum password length in characters. A shorter password would be too easy to guess.
 const PASSWORD_CHARACTERS_MIN: usize = 12;
 
-/// A password file, and the setting that names it.
+/// The path of a password file, and the configuration setting that specifies it.
 #[derive(Clone, Debug)]
 pub struct PasswordFile {
-    /// The file.
+    /// The path of the password file.
     pub path: PathBuf,
-    /// For example `redis.password_file`.
+    /// The name of the setting, such as `redis.password_file`, for use in error messages.
     pub setting: String,
 }
 
 impl PasswordFile {
-    /// Returns the password's hash, and a warning if the password probably contains more than was intended.
+    /// Reads the password and returns its hash. Also returns a warning if the password has surrounding
+    /// whitespace or several lines, which is probably unintended.
     ///
     /// # Errors
-    /// The file is unreadable, or the password is too short. The message never contains it.
+    /// Fails if the file is unreadable or the password is too short. The message never contains the password.
     pub fn read(&self) -> Result<(blake3::Hash, Option<String>), String> {
         let file = format!("{} ({})", text::display_path(&self.path), self.setting);
         let text = text::read(&self.path).map_err(|error| format!("cannot read {file}: {error}"))?;
@@ -45,27 +46,28 @@ impl PasswordFile {
     }
 }
 
-/// The password in the text of a file, without the final line break that editors and `echo` add.
+/// Extracts the password from a file's text. Removes a leading byte order mark, and the trailing line breaks
+/// that editors and `echo` add.
 #[must_use]
 pub fn password_in(text: &str) -> &str {
     text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n'])
 }
 
-/// The passwords of one port, by user. Only their hashes are kept.
+/// The passwords for one port, by user name. Only their hashes are kept in memory.
 pub struct Passwords(BTreeMap<String, (PasswordFile, Mutex<Current>)>);
 
 #[derive(Default)]
 struct Current {
-    /// `None` until the file has been usable once.
+    /// The hash of the current password. `None` until the file has been read successfully.
     hash: Option<blake3::Hash>,
-    /// Cancelled when another password replaces this one.
+    /// Canceled when the password changes, which ends the logins that used it.
     replaced: CancellationToken,
-    /// Why the last read failed.
+    /// The error from the most recent read, or `None` if that read succeeded.
     problem: Option<String>,
 }
 
 impl Passwords {
-    /// Reads the files. [`Self::problem`] reports one that is unusable.
+    /// Reads all password files. Call [`Self::load_error`] afterward to check whether any file was unusable.
     #[must_use]
     pub fn read(files: BTreeMap<String, PasswordFile>) -> Self {
         let passwords =
@@ -74,7 +76,7 @@ impl Passwords {
         passwords
     }
 
-    /// Reads the files again. A password stays valid while its file is unusable.
+    /// Reads all password files again. If a file is unusable, its previous password stays valid.
     pub fn reload(&self) {
         for (file, current) in self.0.values() {
             let read = file.read();
@@ -82,31 +84,32 @@ impl Passwords {
         }
     }
 
-    /// Why a user has no password.
+    /// Returns the error for the first user whose password has never been loaded, if there is one.
     #[must_use]
     pub fn problem(&self) -> Option<String> {
         let mut passwords = self.0.values().map(|(_, current)| current.lock());
         passwords.find(|current| current.hash.is_none())?.problem.clone()
     }
 
-    /// Whether no password is configured.
+    /// Returns whether no password is configured.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether a password is configured for a user.
+    /// Returns whether a password is configured for `user`.
     #[must_use]
     pub fn has(&self, user: &str) -> bool {
         self.0.contains_key(user)
     }
 
-    /// If the password is correct, returns a token that is cancelled when it changes.
+    /// Verifies a user's password. If it is correct, returns a token that is canceled when the password
+    /// changes.
     #[must_use]
     pub fn check(&self, user: &str, password: &[u8]) -> Option<CancellationToken> {
         let given = blake3::hash(password);
         let current = self.0.get(user)?.1.lock();
-        // Hashes are compared in constant time.
+        // `blake3::Hash` compares in constant time, which prevents timing attacks.
         (current.hash == Some(given)).then(|| current.replaced.child_token())
     }
 }
@@ -127,6 +130,7 @@ impl Current {
                     );
                 }
             }
+            // Log only a new error, so that repeated reloads of the same broken file do not flood the log.
             Err(error) if self.hash.is_some() && earlier_problem != self.problem => {
                 crate::error!(error, "cannot reload a password; the old one remains valid");
             }

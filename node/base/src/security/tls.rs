@@ -1,4 +1,5 @@
-//! TLS 1.3 with certificates on both sides, for clients and nodes alike.
+//! A node's TLS configuration: mutual TLS (mTLS) 1.3 for gRPC clients and nodes, and server-only TLS for
+//! clients that log in with a password.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -23,95 +24,95 @@ use crate::env::Clock;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// A node warns of its certificate's expiry this many days ahead.
+/// The number of days before its certificate expires at which a node starts to log warnings.
 pub const WARNING_DAYS: u64 = 30;
 
-/// Where a node's TLS material is.
+/// The paths of a node's TLS files.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TlsFiles {
-    /// The node's certificate chain, PEM. Its one URI name is the node's identity.
+    /// The PEM file with the node's certificate chain. The certificate's URI SAN is the node's identity.
     pub cert_file: PathBuf,
-    /// The certificate's private key, PEM.
+    /// The PEM file with the certificate's private key.
     pub key_file: PathBuf,
-    /// The authority that signs nodes and clients of this cluster, PEM.
+    /// The PEM file with the CA certificates that sign this cluster's node and client certificates.
     pub ca_file: PathBuf,
-    /// Certificates that the authority has revoked, PEM; more than one list may be in it.
+    /// An optional PEM file with one or more certificate revocation lists (CRLs).
     #[serde(default)]
     pub crl_file: Option<PathBuf>,
 }
 
-/// A node's TLS, ready for use. Clones share it, also when it is renewed.
+/// A node's loaded TLS configuration. All clones share it, so a reload affects every clone.
 #[derive(Clone)]
 pub struct NodeTls {
     current: Arc<watch::Sender<Loaded>>,
-    /// The cluster that every peer's certificate must name.
+    /// The cluster ID that every peer's certificate must contain.
     pub cluster_id: Arc<str>,
 }
 
-/// One set of files.
+/// The rustls configurations built from one version of the TLS files.
 #[derive(Clone)]
 struct Loaded {
     server: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
-    /// For clients without certificates.
+    /// The server configuration that does not request a client certificate.
     open: Arc<ServerConfig>,
     parts: Arc<Parts>,
 }
 
-/// Why TLS cannot be set up.
+/// An error from loading a node's TLS configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// A file is missing or is not what it should be.
+    /// A TLS file is unreadable or has invalid contents.
     #[error("cannot read {what} from {path}: {detail}")]
     File {
-        /// Certificate, key or authority.
+        /// The kind of file, such as "the private key" or "the CA certificate".
         what: &'static str,
-        /// The file.
+        /// The path of the file.
         path: String,
-        /// What was wrong.
+        /// The underlying I/O or parse error.
         detail: String,
     },
-    /// The key and the certificate do not belong together.
+    /// The private key does not match the certificate, or cannot be used.
     #[error("cannot use the certificate {cert_path} with the key {key_path}: {reason}")]
     Pair {
-        /// The certificate file.
+        /// The path of the certificate file.
         cert_path: String,
-        /// The key file.
+        /// The path of the private key file.
         key_path: String,
-        /// The cause.
+        /// Why the key cannot be used with the certificate.
         reason: PemError,
     },
-    /// The pieces do not fit together.
+    /// The files were read, but rustls cannot build a configuration from them.
     #[error("cannot use the TLS files: {0}")]
     Unusable(String),
-    /// The node's own certificate names nobody.
+    /// The node's own certificate has no valid identity for this cluster.
     #[error("invalid node certificate {path}: {reason}")]
     Identity {
-        /// The file.
+        /// The path of the certificate file.
         path: String,
-        /// Why.
+        /// Why the certificate's identity is invalid.
         reason: IdentityError,
     },
-    /// The node's own certificate names somebody else.
+    /// The node's own certificate was issued for a different identity.
     #[error(
         "the node certificate {path} was issued for {actual}, but the configuration specifies {expected}"
     )]
     OtherNode {
-        /// The file.
+        /// The path of the certificate file.
         path: String,
-        /// Who the certificate names.
+        /// The identity in the certificate.
         actual: PeerIdentity,
-        /// Who the node is.
+        /// The identity in the node's configuration.
         expected: PeerIdentity,
     },
 }
 
 impl NodeTls {
-    /// Loads the files and checks that the certificate is the node's own.
+    /// Loads the TLS files, and checks that the certificate was issued for `own_identity`.
     ///
     /// # Errors
-    /// If a file cannot be used or the certificate names another node, region or cluster.
+    /// Fails if a file is unusable, or if the certificate names a different node, region or cluster.
     pub fn load(
         files: &TlsFiles,
         cluster_id: &str,
@@ -138,37 +139,42 @@ impl NodeTls {
         Ok(Self { current, cluster_id: Arc::from(cluster_id) })
     }
 
-    /// For accepting a connection.
+    /// Returns the server configuration, which requires a client certificate.
     #[must_use]
     pub fn server(&self) -> Arc<ServerConfig> {
         self.current.borrow().server.clone()
     }
 
-    /// For accepting a connection of a client that has no certificate, and logs in some other way.
+    /// Returns a server configuration that does not request a client certificate, for clients that log in
+    /// with a password.
     #[must_use]
     pub fn server_for_anyone(&self) -> Arc<ServerConfig> {
         self.current.borrow().open.clone()
     }
 
-    /// For connecting to another node.
+    /// Returns the client configuration for connecting to other nodes.
     #[must_use]
     pub fn client(&self) -> Arc<ClientConfig> {
         self.current.borrow().client.clone()
     }
 
-    /// New connections use what `renewed` has loaded. Open ones stay, unless their peers are no longer trusted.
+    /// Switches to the configuration in `renewed` for new connections. Existing connections stay open, unless
+    /// their peer is no longer trusted.
     pub fn renew(&self, renewed: &Self) {
         let loaded = renewed.current.borrow().clone();
         self.current.send_replace(loaded);
     }
 
-    /// Follows the trust in the peer of a connection that has just been established. Returns `None` if the peer is not
-    /// trusted. Otherwise the future completes once a CRL revokes its certificate, or its CA is removed.
+    /// Watches whether the certificate `chain` of a newly connected peer stays trusted across reloads.
+    ///
+    /// Returns `None` if the chain is not trusted now. Otherwise, returns a future that completes when a CRL
+    /// revokes the certificate or its CA is removed.
     #[must_use]
     pub fn follow_trust(&self, chain: Vec<CertificateDer<'static>>) -> Option<BoxFuture<'static, ()>> {
         let current = self.current.clone();
         let mut reloads = current.subscribe();
-        // The time stays that of the handshake: a certificate's expiry does not end a connection.
+        // Always verify at the time of the handshake, so that a certificate's expiry does not close an open
+        // connection.
         let time = reloads.borrow().parts.now();
         let is_trusted = move |reloads: &mut watch::Receiver<Loaded>| {
             let trust = reloads.borrow_and_update().parts.trust.clone();
@@ -176,26 +182,29 @@ impl NodeTls {
         };
         is_trusted(&mut reloads).then(|| -> BoxFuture<'static, ()> {
             Box::pin(async move {
+                // Keep the sender alive. Otherwise, dropping the last `NodeTls` would complete this future
+                // like a revocation.
                 let _keeps_channel_open = current;
                 while reloads.changed().await.is_ok() && is_trusted(&mut reloads) {}
             })
         })
     }
 
-    /// When the node's certificate expires, in milliseconds since the Unix epoch.
+    /// Returns the expiry time of the node's certificate, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn expires_at_ms(&self) -> u64 {
         self.current.borrow().parts.chain.first().map_or(0, |leaf| own_certificate::expires_at_ms(leaf))
     }
 
-    /// In how many whole days that is.
+    /// Returns the number of whole days until the node's certificate expires.
     #[must_use]
     pub fn days_left(&self) -> u64 {
         let now_ms = self.current.borrow().parts.clock.wall_ms();
         self.expires_at_ms().saturating_sub(now_ms) / DAY_MS
     }
 
-    /// What others will refuse in the node's certificate, each with its remedy. `host` is where they reach it.
+    /// Returns the problems that would make peers reject the node's certificate, each with a suggested fix.
+    /// `host` is the name or IP address at which peers reach this node.
     #[must_use]
     pub fn problems(&self, host: &str) -> Vec<String> {
         let parts = self.current.borrow().parts.clone();
@@ -203,6 +212,7 @@ impl NodeTls {
     }
 }
 
+/// The parsed contents of the TLS files, and the clock for validating certificates.
 pub(super) struct Parts {
     pub(super) trust: Arc<Trust>,
     pub(super) chain: Vec<CertificateDer<'static>>,
@@ -224,14 +234,16 @@ impl Parts {
         Ok(config)
     }
 
-    /// Many such clients do not speak TLS 1.3 yet.
+    /// Builds the server configuration without client authentication. It also allows TLS 1.2, because many
+    /// clients that log in with a password do not support TLS 1.3 yet.
     fn open_server(&self) -> Result<ServerConfig, TlsError> {
         let builder = ServerConfig::builder_with_details(provider(), self.time());
         let builder = builder.with_safe_default_protocol_versions().map_err(unusable)?;
         Ok(builder.with_no_client_auth().with_cert_resolver(self.own.clone()))
     }
 
-    /// The dialer checks the CRLs with [`NodeTls::follow_trust`] before it sends anything.
+    /// Builds the client configuration. It does not check CRLs: the dialer does that with
+    /// [`NodeTls::watch_peer_trust`] before it sends any data.
     fn client(&self) -> Result<ClientConfig, TlsError> {
         let mut config = ClientConfig::builder_with_details(provider(), self.time())
             .with_protocol_versions(&[&rustls::version::TLS13])
@@ -251,7 +263,7 @@ impl Parts {
     }
 }
 
-/// Certificates are judged by the node's clock, which the simulation controls.
+/// Makes rustls validate certificates against the node's `Clock`, which the simulator controls.
 struct SeamTime(Arc<dyn Clock>);
 
 impl std::fmt::Debug for SeamTime {
@@ -294,8 +306,10 @@ fn load_trust(files: &TlsFiles, own_chain: &[CertificateDer<'static>]) -> Result
     }
     let Some(crl_file) = &files.crl_file else { return Trust::new(roots, &[]).map_err(unusable) };
     let lists = read_pem(LISTS, crl_file, pem::revocation_lists)?;
+    // An intermediate CA in the node's own chain may also have signed a CRL.
     authorities.extend_from_slice(own_chain);
-    // This is no error: the list may be that of an intermediate CA that only peers present, or of a retired CA.
+    // This is only a warning, because the CRL may come from a retired CA, or from an intermediate CA that
+    // only peers present.
     for (number, _) in (1..).zip(&lists).filter(|(_, list)| !is_signed_by_any(list, &authorities)) {
         crate::warn!(
             file = %crl_file.display(), number,

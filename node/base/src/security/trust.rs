@@ -1,7 +1,8 @@
-//! Decides which certificates the CA file and the CRLs allow.
+//! Verifies certificates against the cluster's CAs and CRLs.
 //!
-//! rustls consults only the first CRL with the issuer's name, and fails the handshake if another key has signed it.
-//! That ignores an appended list, and breaks the rotation to a CA with the same subject. Here every list is consulted.
+//! rustls checks only the first CRL with the issuer's name, and fails the handshake if a different key signed
+//! that CRL. It would therefore ignore an appended CRL, and break the rotation to a new CA with the same
+//! subject. This module checks every CRL instead.
 
 use std::sync::Arc;
 
@@ -17,7 +18,7 @@ use x509_parser::prelude::{CertificateRevocationList, FromDer, X509Certificate};
 
 use super::tls::provider;
 
-/// The CAs of the cluster and their CRLs.
+/// The cluster's trusted CAs and their CRLs.
 #[derive(Debug)]
 pub(super) struct Trust {
     pub(super) roots: Arc<RootCertStore>,
@@ -25,7 +26,7 @@ pub(super) struct Trust {
 }
 
 impl Trust {
-    /// The error names the list that is unusable.
+    /// Parses the CRLs and creates the trust store. The error identifies an unsupported CRL by its position.
     pub(super) fn new(
         roots: RootCertStore,
         lists: &[CertificateRevocationListDer<'_>],
@@ -40,7 +41,8 @@ impl Trust {
         Ok(Self { roots: Arc::new(roots), lists: (1..).zip(lists).map(parse).collect::<Result<_, _>>()? })
     }
 
-    /// Whether a chain leads to a CA and is not revoked, whatever its purpose.
+    /// Returns whether `chain` leads to a trusted CA and is not revoked. Does not check the extended key
+    /// usage.
     pub(super) fn allows(&self, chain: &[CertificateDer<'_>], time: UnixTime) -> bool {
         chain.split_first().is_some_and(|(leaf, intermediates)| {
             self.verify(leaf, intermediates, time, None).is_ok()
@@ -48,7 +50,8 @@ impl Trust {
         })
     }
 
-    /// A list applies only to the certificates of the key that has signed it. It still applies when it is out of date.
+    /// Returns whether any CRL revokes a certificate in the chain. A CRL applies only to certificates issued
+    /// by the key that signed the CRL. An expired CRL still applies.
     fn has_revoked(
         &self,
         leaf: &CertificateDer<'_>,
@@ -56,13 +59,15 @@ impl Trust {
         time: UnixTime,
     ) -> bool {
         let chain: Vec<_> = intermediates.iter().chain([leaf]).flat_map(EndEntityCert::try_from).collect();
-        // Only a list that names one of the serial numbers is worth verifying signatures for.
+        // Signature checks are expensive, so skip the CRLs that list none of the chain's serial numbers.
         let names_any = |list: &&CertRevocationList<'_>| {
             chain.iter().any(|certificate| !matches!(list.find_serial(certificate.serial()), Ok(None)))
         };
+        // Verify against one CRL at a time, because webpki uses only the first CRL that matches the issuer.
         self.lists.iter().filter(names_any).any(|list| {
             let lists = [list];
             let options = RevocationOptionsBuilder::new(&lists).ok();
+            // One CRL cannot cover every issuer in the chain, so allow certificates with an unknown status.
             let options =
                 options.map(|options| options.with_status_policy(UnknownStatusPolicy::Allow).build());
             let verified = self.verify(leaf, intermediates, time, options);
@@ -92,7 +97,7 @@ impl Trust {
     }
 }
 
-/// Whether one of these CAs has signed a list.
+/// Returns whether any of `ca_certificates` signed `crl`.
 pub(super) fn is_signed_by_any(
     list: &CertificateRevocationListDer<'_>,
     authorities: &[CertificateDer<'_>],
@@ -102,7 +107,7 @@ pub(super) fn is_signed_by_any(
     authorities.any(|(_, authority)| list.verify_signature(authority.public_key()).is_ok())
 }
 
-/// The handshake checks the purpose.
+/// Accepts any extended key usage, because the TLS handshake already checks it.
 struct AnyPurpose;
 
 impl ExtendedKeyUsageValidator for AnyPurpose {
@@ -111,7 +116,8 @@ impl ExtendedKeyUsageValidator for AnyPurpose {
     }
 }
 
-/// Adds the CRLs to a verifier, so that a revoked client gets the TLS alert that says so.
+/// Wraps the standard client certificate verifier with CRL checks, so that a revoked client receives the
+/// `certificate_revoked` TLS alert.
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     pub(super) standard: Arc<dyn ClientCertVerifier>,

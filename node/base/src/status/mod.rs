@@ -1,7 +1,7 @@
-//! The only place where failures become answers: a gRPC status with
-//! `google.rpc.ErrorInfo` details, or `sojourn.session.v1.Error` on a stream.
+//! Converts failures to client errors: a gRPC status with `google.rpc.ErrorInfo` details, or a
+//! `sojourn.session.v1.Error` on a stream. No other module does this conversion.
 //!
-//! docs/reference/grpc.md is the table of these for users.
+//! `docs/reference/grpc.md` lists these errors for users.
 
 mod model_errors;
 mod reason;
@@ -15,25 +15,26 @@ use tonic_types::{ErrorDetails, StatusExt};
 
 pub use reason::Reason;
 
-/// The domain of every reason in `google.rpc.ErrorInfo`.
+/// The value of the `domain` field in every `google.rpc.ErrorInfo` that Sojourn returns.
 pub const DOMAIN: &str = "sojourn";
 
-/// The fact that names the regions that could not be asked for a session.
+/// The error metadata key that lists the regions that were unreachable during a session lookup.
 pub const UNASKED_REGIONS: &str = "unasked_regions";
 
-/// The fact that says until when no other session can have the id of one that is over.
+/// The error metadata key for the time until which the ID of an expired or revoked session cannot be reused.
 pub const ID_TAKEN_UNTIL_MS: &str = "id_taken_until_ms";
 
-/// The fact of why a session was ended.
+/// The error metadata key for the reason that a session was revoked.
 pub const REVOKE_REASON: &str = "revoke_reason";
 
-/// As [`REVOKE_REASON`]: with all sessions of its namespace.
+/// The value of [`REVOKE_REASON_KEY`] for a session that was revoked by a namespace logout.
 pub const WITH_NAMESPACE: &str = "namespace";
 
-/// What a caller is told who shows an id that was replaced.
+/// The error message for a request that uses a session ID that a rotation has replaced.
 pub(crate) const ROTATED: &str = "the session ID was replaced by a rotation";
 
-/// A call that failed: the facts of one answer. Holds no session id, value or secret.
+/// The error of a failed request: a reason, a message, metadata and a retry delay. It contains no session
+/// values or secrets, and no session ID unless `with_new_id` adds one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     reason: Reason,
@@ -43,35 +44,36 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// A failure with a message for people; the reason decides the status code.
+    /// Creates a failure with a human-readable message. `reason` determines the gRPC status code and the
+    /// default retry delay.
     #[must_use]
     pub fn new(reason: Reason, message: impl Into<String>) -> Self {
         let retry_after_ms = reason.retry_after_ms();
         Self { reason, message: message.into(), metadata: BTreeMap::new(), retry_after_ms }
     }
 
-    /// Adds a fact for programs.
+    /// Adds a machine-readable metadata entry.
     #[must_use]
     pub fn with(mut self, key: &str, value: impl ToString) -> Self {
         self.metadata.insert(key.to_owned(), value.to_string());
         self
     }
 
-    /// Says how long to wait before a retry makes sense.
+    /// Sets how long the client should wait before it retries.
     #[must_use]
     pub fn retry_after(mut self, wait: Duration) -> Self {
         self.retry_after_ms = u32::try_from(wait.as_micros().div_ceil(1_000)).unwrap_or(u32::MAX);
         self
     }
 
-    /// A field that is not as it should be: what it is called and what is allowed.
+    /// Creates an `INVALID_FIELD` failure that names the request field and describes its allowed values.
     #[must_use]
     pub fn field(field: &str, allowed: &str) -> Self {
         let message = format!("{field} must be {allowed}");
         Self::new(Reason::InvalidField, message).with("field", field).with("allowed", allowed)
     }
 
-    /// Whether the call was refused for what it asks, so that nothing came of it.
+    /// Returns whether the request was rejected outright, which guarantees that it had no effect.
     #[must_use]
     pub fn changed_nothing(&self) -> bool {
         use Code::{Aborted, AlreadyExists, FailedPrecondition, InvalidArgument, NotFound};
@@ -81,51 +83,51 @@ impl Failure {
         )
     }
 
-    /// Tells the id that a session got by a write that is made, though not as widely as was
-    /// asked for: without it the caller could neither use nor end the session.
+    /// Adds the new session ID to a partial success (`CONSISTENCY_NOT_REACHED`), and returns other failures
+    /// unchanged. The write was applied, so the client needs the ID to use or revoke the session.
     #[must_use]
     pub fn with_new_id(self, session_id: &str) -> Self {
         if self.reason == Reason::ConsistencyNotReached { self.with("session_id", session_id) } else { self }
     }
 
-    /// No live session has the id.
+    /// Creates the failure for a session ID that is unknown or has expired.
     #[must_use]
     pub fn not_found() -> Self {
         Self::new(Reason::SessionNotFound, "no live session has this ID; it is unknown or has expired")
     }
 
-    /// The id that was shown was replaced.
+    /// Creates the failure for a session ID that a rotation replaced at the time `at_ms`.
     #[must_use]
     pub fn rotated(at_ms: u64) -> Self {
         Self::new(Reason::SessionRotated, ROTATED).with("rotated_at_ms", at_ms)
     }
 
-    /// Only a part of the session is here.
+    /// Creates the failure for a session of which this replica has only a part.
     #[must_use]
     pub fn incomplete() -> Self {
         let message = "this replica has only a part of the session and is fetching the rest";
         Self::new(Reason::SessionIncomplete, message)
     }
 
-    /// Why, for programs.
+    /// Returns the machine-readable reason for the failure.
     #[must_use]
     pub fn reason(&self) -> Reason {
         self.reason
     }
 
-    /// One of the facts that it states, by name.
+    /// Returns the metadata value for the key `name`, if present.
     #[must_use]
     pub fn fact(&self, name: &str) -> Option<&str> {
         self.metadata.get(name).map(String::as_str)
     }
 
-    /// As a gRPC status.
+    /// Converts the failure to a gRPC status with error details.
     #[must_use]
     pub fn into_status(self) -> Status {
         status(self.into_error())
     }
 
-    /// As an error on a stream or in a batch.
+    /// Converts the failure to the error message that streams and batch responses use.
     #[must_use]
     pub fn into_error(self) -> pb::Error {
         pb::Error {
@@ -139,7 +141,7 @@ impl Failure {
 }
 
 impl From<pb::Error> for Failure {
-    /// What another node has answered.
+    /// Converts an error that another node returned. An unknown reason becomes `Reason::Internal`.
     fn from(error: pb::Error) -> Self {
         let known = Reason::ALL.iter().find(|reason| reason.as_str() == error.reason);
         Self {
@@ -151,7 +153,7 @@ impl From<pb::Error> for Failure {
     }
 }
 
-/// The gRPC status that states the same facts as an error on a stream.
+/// Converts a stream or batch error to the equivalent gRPC status.
 #[must_use]
 pub fn status(error: pb::Error) -> Status {
     let metadata: HashMap<String, String> = error.metadata.into_iter().collect();

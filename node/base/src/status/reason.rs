@@ -1,33 +1,34 @@
-//! Machine-readable reasons, each with its status code.
+//! The machine-readable error reasons, each with its gRPC status code and retry delay.
 
 use tonic::Code;
 
-/// Pause before a retry that may help, where the cause says nothing better, in milliseconds.
+/// The default delay before a client retries a transient error, in milliseconds.
 const RETRY_AFTER_MS: u32 = 50;
 
 macro_rules! reasons {
     ($($(#[$doc:meta])* $name:ident = $text:literal, $code:ident, $retry:expr;)*) => {
-        /// Why a call failed. The name on the wire never changes its meaning.
+        /// The machine-readable reason that a request failed. The meaning of a reason's wire name never
+        /// changes.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         pub enum Reason { $($(#[$doc])* $name,)* }
 
         impl Reason {
-            /// Every reason.
+            /// All reasons, in declaration order.
             pub const ALL: &[Self] = &[$(Self::$name,)*];
 
-            /// The name on the wire.
+            /// Returns the reason's wire name, such as `SESSION_NOT_FOUND`.
             #[must_use]
             pub fn as_str(self) -> &'static str {
                 match self { $(Self::$name => $text,)* }
             }
 
-            /// The gRPC status code.
+            /// Returns the gRPC status code for this reason.
             #[must_use]
             pub fn code(self) -> Code {
                 match self { $(Self::$name => Code::$code,)* }
             }
 
-            /// How long to wait before a retry, in milliseconds; 0: a retry does not help.
+            /// Returns how long to wait before a retry in milliseconds, or 0 if a retry does not help.
             #[must_use]
             pub fn retry_after_ms(self) -> u32 {
                 match self { $(Self::$name => $retry,)* }
@@ -37,101 +38,115 @@ macro_rules! reasons {
 }
 
 reasons! {
-    /// A field is missing, malformed or contradicts another. Metadata: field, allowed.
+    /// A request field is missing, is malformed, or conflicts with another field. Metadata: `field`,
+    /// `allowed`.
     InvalidField = "INVALID_FIELD", InvalidArgument, 0;
-    /// Something is larger than the node's configuration allows. Metadata: field, limit, actual.
+    /// A value in the request exceeds a configured limit. Metadata: `field`, `limit`, `actual`.
     LimitExceeded = "LIMIT_EXCEEDED", InvalidArgument, 0;
-    /// The number of a consistency level is not known. Metadata: field, actual, allowed.
+    /// The request has an unknown consistency level. Metadata: `field`, `actual`, `allowed`.
     UnknownConsistency = "UNKNOWN_CONSISTENCY", InvalidArgument, 0;
-    /// The number of a durability level is not known. Metadata: field, actual, allowed.
+    /// The request has an unknown durability level. Metadata: `field`, `actual`, `allowed`.
     UnknownDurability = "UNKNOWN_DURABILITY", InvalidArgument, 0;
-    /// `CONSISTENCY_EACH_QUORUM` was asked for on a read. Metadata: field, allowed.
+    /// A read requested `CONSISTENCY_EACH_QUORUM`, which only writes support. Metadata: `field`, `allowed`.
     ConsistencyNotForReads = "CONSISTENCY_NOT_FOR_READS", InvalidArgument, 0;
-    /// A causal token was not made by this version of Sojourn, or was damaged.
+    /// The causal token is corrupt, or was not created by this version of Sojourn.
     MalformedToken = "MALFORMED_TOKEN", InvalidArgument, 0;
-    /// A cursor of the change feed was not made by this version of Sojourn, or was damaged.
+    /// The change feed cursor is corrupt, or was not created by this version of Sojourn.
     MalformedCursor = "MALFORMED_CURSOR", InvalidArgument, 0;
-    /// This node does not hold a partition of the change feed, or no longer. Metadata: partition.
+    /// This node does not store a partition that the change feed is watching. Metadata: `partition`.
     PartitionMoved = "PARTITION_MOVED", Unavailable, RETRY_AFTER_MS;
-    /// Records were exported by a cluster with another cluster key.
+    /// The imported records were exported by a cluster with a different cluster key.
     ForeignClusterKey = "FOREIGN_CLUSTER_KEY", FailedPrecondition, 0;
-    /// The node's configuration does not take ids minted elsewhere.
+    /// The node is not configured to accept session IDs that the application supplies.
     AdoptedIdRefused = "ADOPTED_ID_REFUSED", FailedPrecondition, 0;
-    /// No live session has this id: unknown or expired, in every region. Metadata, if the causal token alone
-    /// proves it: `unasked_regions`.
+    /// The session is unknown or has expired in every region.
+    ///
+    /// Metadata: `unasked_regions`, if some regions were unreachable but the causal token proves that the
+    /// session is gone.
     SessionNotFound = "SESSION_NOT_FOUND", NotFound, 0;
-    /// The principal has as many sessions as the namespace's policy allows. Metadata: limit, actual.
+    /// The principal has reached the session limit in the namespace's policy. Metadata: `limit`, `actual`.
     TooManySessions = "TOO_MANY_SESSIONS", FailedPrecondition, 0;
-    /// The session was ended for ever. Metadata: `revoke_reason`; `revoked_at_ms` and
-    /// `answered_at_ms` if it was ended by itself and not through its principal.
+    /// The session was permanently revoked.
+    ///
+    /// Metadata: `revoke_reason`. A session that was revoked individually also has `revoked_at_ms` and
+    /// `answered_at_ms`.
     SessionRevoked = "SESSION_REVOKED", FailedPrecondition, 0;
-    /// Nobody has logged in to the session as strongly and as lately as the read demands. Metadata:
-    /// missing (`login`, `level` or `age`), `level_min`, level; `age_ms`, `age_ms_max`.
+    /// The read requires a login, but the session's login is missing, too weak or too old.
+    ///
+    /// Metadata: `missing` (`login`, `level` or `age`), `level_min`, `level`, `age_ms`, `age_ms_max`.
     LoginNeeded = "LOGIN_NEEDED", FailedPrecondition, 0;
-    /// An attribute does not hold what `expected_here` says at the replica that was asked;
-    /// nothing was changed. Metadata: `index`.
+    /// A conditional update failed, because an attribute on this replica does not match `expected_here`.
+    /// Nothing was changed. Metadata: `index`.
     NotAsExpected = "NOT_AS_EXPECTED", Aborted, 0;
-    /// The id was replaced by a rotation, and is accepted no more. Metadata: `rotated_at_ms`,
+    /// A rotation replaced the session ID, and the old ID is no longer accepted. Metadata: `rotated_at_ms`,
     /// `answered_at_ms`.
     SessionRotated = "SESSION_ROTATED", FailedPrecondition, 0;
-    /// The id was replaced by a rotation a moment ago: it is accepted for a while, but not
-    /// to rotate it again. Nothing was changed.
+    /// The session ID was recently rotated. It is still accepted during the grace period, but cannot be
+    /// rotated again. Nothing was changed.
     SessionAlreadyRotated = "SESSION_ALREADY_ROTATED", FailedPrecondition, 0;
-    /// A session of this id exists or existed.
+    /// A session with this ID already exists, or existed earlier.
     SessionExists = "SESSION_EXISTS", AlreadyExists, 0;
-    /// An idempotency key was used for another change of the same session.
+    /// The idempotency key was already used for a different write to the same session.
     IdempotencyKeyReused = "IDEMPOTENCY_KEY_REUSED", InvalidArgument, 0;
-    /// This replica does not have what the causal token names within the deadline, or knows no live session of
-    /// this id and cannot tell whether another replica does. Metadata, if some regions could not be asked:
-    /// `unasked_regions` (names).
+    /// This replica cannot yet tell whether the session is valid. Either the writes in the causal token did
+    /// not arrive before the deadline, or the session is unknown here and another replica may have it.
+    ///
+    /// Metadata: `unasked_regions`, the names of any unreachable regions.
     NotYet = "NOT_YET", Unavailable, RETRY_AFTER_MS;
-    /// Applied here, but not confirmed by enough replicas in time.
-    /// Metadata: applied (true), reached, missing (regions with counts), `applied_regions`,
-    /// `pending_regions` (names), `causal_token` (base64url), `replica_id`; of a creation
-    /// and of a rotation `session_id`.
+    /// The write was applied on this node, but too few replicas confirmed it in time.
+    ///
+    /// Metadata: `applied` (true), `reached`, `missing` (regions with counts), `applied_regions`,
+    /// `pending_regions`, `causal_token` (base64url) and `replica_id`. A create or rotation also has
+    /// `session_id`.
     ConsistencyNotReached = "CONSISTENCY_NOT_REACHED", DeadlineExceeded, 0;
-    /// Too few replicas answered a read in time. Nothing was changed. Metadata: reached, missing.
+    /// Too few replicas responded to a read in time. Nothing was changed. Metadata: `reached`, `missing`.
     ReadConsistencyNotReached = "READ_CONSISTENCY_NOT_REACHED", Unavailable, RETRY_AFTER_MS;
-    /// What this node knows of revocations is older than the read allows. Metadata:
-    /// `staleness_ms` (or unknown), `staleness_ms_max`, regions (each with its own).
+    /// This node's revocation lag is higher than the read allows.
+    ///
+    /// Metadata: `staleness_ms` (a number or `unknown`), `staleness_ms_max`, `regions` (the lag for each
+    /// region).
     RevocationsTooStale = "REVOCATIONS_TOO_STALE", Unavailable, RETRY_AFTER_MS;
-    /// The deadline of the call passed. A write may have been applied.
+    /// The request's deadline expired. A write may still have been applied.
     TimedOut = "TIMED_OUT", DeadlineExceeded, 0;
-    /// No replica of the session's partition could be reached. Nothing was changed
-    /// unless metadata `applied` says unknown.
+    /// No replica of the session's partition is reachable. Nothing was changed, unless the `applied` metadata
+    /// is `unknown`.
     NoReplica = "NO_REPLICA", Unavailable, RETRY_AFTER_MS;
     /// This replica has only a part of the session and is fetching the rest.
     SessionIncomplete = "SESSION_INCOMPLETE", Unavailable, RETRY_AFTER_MS;
-    /// The node has not joined, is shutting down, or its clock is off.
-    /// Metadata, if it is the clock: `clock_offset_ms`, `clock_offset_max_ms`.
+    /// The node has not joined the cluster, is shutting down, or has too much clock skew.
+    ///
+    /// Metadata for clock skew: `clock_offset_ms`, `clock_offset_max_ms`.
     NotReady = "NOT_READY", Unavailable, 500;
-    /// Too many calls are under way.
+    /// The node has too many requests in flight.
     Overloaded = "OVERLOADED", ResourceExhausted, RETRY_AFTER_MS;
     /// The node's disk failed. A write may have been applied.
     StoreFailed = "STORE_FAILED", Internal, 0;
-    /// A fault of Sojourn itself.
+    /// An internal error occurred in Sojourn.
     Internal = "INTERNAL", Internal, 0;
-    /// The certificate does not name a peer of this cluster.
+    /// The certificate does not identify a node or client of this cluster.
     BadCertificate = "BAD_CERTIFICATE", Unauthenticated, 0;
-    /// The certificate is that of a node that was removed from the cluster.
+    /// The certificate belongs to a node that was removed from the cluster.
     NodeRemoved = "NODE_REMOVED", PermissionDenied, 0;
-    /// The client has no grant for the call. Metadata: client, role, namespace.
+    /// The client has no grant that permits this request. Metadata: `client`, `role`, `namespace`.
     NotGranted = "NOT_GRANTED", PermissionDenied, 0;
-    /// The client calls this node faster than it may. Metadata: limit (calls a second).
+    /// The client exceeded its rate limit on this node. Metadata: `limit` (requests per second).
     TooManyCalls = "TOO_MANY_CALLS", ResourceExhausted, RETRY_AFTER_MS;
-    /// The namespace has as many sessions at this node as it may. Metadata: limit, actual.
-    /// No exhausted node, which clients would leave alone with all other calls, too.
+    /// The namespace has reached its quota on this node. Metadata: `limit`, `actual`.
+    ///
+    /// The code is not `RESOURCE_EXHAUSTED`, because clients would then avoid this node for all other
+    /// requests too.
     NamespaceFull = "NAMESPACE_FULL", FailedPrecondition, 0;
-    /// The call must be in the audit log, which this node cannot write.
+    /// The request must be audited, but this node cannot write its audit log.
     AuditFailed = "AUDIT_FAILED", Unavailable, 500;
-    /// The membership cannot change now: too few voters can be reached. Metadata: silent (voters, by name).
+    /// The membership cannot change, because too few Raft voters are reachable. Metadata: `silent` (the names
+    /// of the unreachable voters).
     NoMajority = "NO_MAJORITY", Unavailable, 500;
-    /// No node of the cluster bears the name, or no region.
+    /// The cluster has no node or region with the given name.
     UnknownNode = "UNKNOWN_NODE", FailedPrecondition, 0;
-    /// The cluster's rules do not allow the change of a node.
+    /// The requested change to a node violates the cluster's membership rules.
     NodeChangeRefused = "NODE_CHANGE_REFUSED", FailedPrecondition, 0;
-    /// Partitions would lose their last replica. Metadata: partitions (how many).
+    /// The change would remove the last replica of some partitions. Metadata: `partitions` (their number).
     LastReplica = "LAST_REPLICA", FailedPrecondition, 0;
-    /// An internal call needs the certificate of a node.
+    /// The request is internal to the cluster, and requires a node certificate.
     NodeCertificateRequired = "NODE_CERTIFICATE_REQUIRED", PermissionDenied, 0;
 }

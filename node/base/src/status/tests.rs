@@ -36,7 +36,7 @@ fn only_what_may_pass_by_itself_is_worth_a_retry() {
     }
 }
 
-/// The table for users lists each reason with its code.
+/// The error table in `docs/reference/grpc.md` must list every reason with its status code.
 #[test]
 fn the_table_for_users_is_complete() {
     let table = include_str!("../../../../docs/reference/grpc.md");

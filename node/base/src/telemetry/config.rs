@@ -1,4 +1,4 @@
-//! How a node logs and traces.
+//! The `[telemetry]` section of the node's configuration.
 
 use std::path::PathBuf;
 
@@ -6,31 +6,33 @@ use serde::{Deserialize, Serialize};
 
 use crate::config_error::ConfigError;
 
-/// How a node logs and traces.
+/// The node's logging and tracing settings.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TelemetryConfig {
-    /// `human` or `json`.
+    /// The format of log lines: `human` or `json`.
     pub log_format: LogFormat,
-    /// What is logged, in `tracing`'s filter syntax, for example `info,sojourn_node::engine=debug`.
+    /// The log filter in `tracing`'s syntax, for example `info,sojourn_node::engine=debug`.
     pub log_filter: String,
-    /// `http://host:port` or `https://host:port` of an OpenTelemetry collector that takes traces over gRPC.
-    /// Default: empty, there is none.
+    /// The `http://host:port` or `https://host:port` address of an OpenTelemetry collector that accepts
+    /// traces over gRPC. The default is empty, which disables tracing.
     pub trace_endpoint: String,
-    /// The CA of an `https://` collector, PEM. Default: empty, the system's root certificates.
+    /// The PEM file with the CA of an `https://` collector. The default is empty, which uses the system's
+    /// root certificates.
     pub trace_ca_file: PathBuf,
-    /// The share of calls that begin a trace if their callers have not begun one, 0 to 1. Default 0.01.
+    /// The fraction of requests without a trace context that start a new trace, from 0 to 1. Defaults to
+    /// 0.01.
     pub trace_ratio: f64,
 }
 
-/// The form of a log line.
+/// The output format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LogFormat {
-    /// One readable line.
+    /// Human-readable text, one line per event.
     #[default]
     Human,
-    /// One JSON object a line.
+    /// One JSON object per line.
     Json,
 }
 
@@ -38,7 +40,8 @@ impl Default for TelemetryConfig {
     fn default() -> Self {
         Self {
             log_format: LogFormat::Human,
-            // Raft calls each failed heartbeat an error. What ends it the node tells, and lost peers too.
+            // openraft logs every failed heartbeat as an error. The node itself logs fatal Raft errors and
+            // lost peers.
             log_filter: "info,openraft=off".to_owned(),
             trace_endpoint: String::new(),
             trace_ca_file: PathBuf::new(),

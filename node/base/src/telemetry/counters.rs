@@ -1,4 +1,4 @@
-//! Counters of what was served since the start.
+//! Counts the requests that the node has served since it started.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use super::Durations;
 use super::redis::{DiscardRule, RedisCounters};
 
-/// Calls served since the start. A batch counts each of its items.
+/// The node's request counters since startup. Each item in a batch counts as one request.
 #[derive(Debug, Default)]
 pub struct Counters {
     reads: AtomicU64,
@@ -18,19 +18,21 @@ pub struct Counters {
     exported: AtomicU64,
     imported: AtomicU64,
     durations: Durations,
-    /// By reason, of which there are not many.
+    /// The number of failed requests for each error reason. The map stays small, because there are few
+    /// reasons.
     errors: Mutex<BTreeMap<String, u64>>,
 }
 
 impl Counters {
-    /// How long calls took.
+    /// Returns the request latency histograms.
     #[must_use]
     pub fn durations(&self) -> &Durations {
         &self.durations
     }
 
-    /// Counts a call that was refused or has failed.
+    /// Counts a request that was rejected or failed with `reason`.
     pub fn add_error(&self, reason: &str) {
+        // Look up by `&str` instead of using `entry`, so that only the first error for each reason allocates.
         let mut errors = self.errors.lock();
         match errors.get_mut(reason) {
             Some(count) => *count += 1,
@@ -40,18 +42,18 @@ impl Counters {
         }
     }
 
-    /// Calls that were refused or have failed so far, by reason.
+    /// Returns the number of rejected or failed requests for each error reason.
     #[must_use]
     pub fn errors(&self) -> BTreeMap<String, u64> {
         self.errors.lock().clone()
     }
 
-    /// Counts reads.
+    /// Adds `count` to the number of reads served.
     pub fn add_reads(&self, count: u64) {
         self.reads.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Counts a write.
+    /// Adds one to the number of writes served.
     pub fn add_write(&self) {
         self.add_writes(1);
     }
@@ -60,58 +62,58 @@ impl Counters {
         self.writes.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Counts the use of an id that had been replaced.
+    /// Counts a replay, which is a request with a session ID that a rotation has invalidated.
     pub fn add_replay(&self) {
         self.replays.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Uses of replaced ids so far.
+    /// Returns the number of requests that used a session ID that a rotation had invalidated.
     #[must_use]
     pub fn replays(&self) -> u64 {
         self.replays.load(Ordering::Relaxed)
     }
 
-    /// The counters of the Redis front end.
+    /// Returns the counters of the Redis front end.
     #[must_use]
     pub fn redis(&self) -> &RedisCounters {
         &self.redis
     }
 
-    /// Redis writes that were discarded because their session had ended, by any rule.
+    /// Returns the total number of stale Redis writes that were discarded because their session had ended.
     #[must_use]
     pub fn late_writes(&self) -> u64 {
         DiscardRule::ALL.into_iter().map(|rule| self.redis.discarded(rule)).sum()
     }
 
-    /// Counts records that were handed out by an export.
+    /// Adds `count` to the number of exported records.
     pub fn add_exported(&self, count: u64) {
         self.exported.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Counts records that an import has made or changed.
+    /// Adds `count` to the number of records that imports have created or changed.
     pub fn add_imported(&self, count: u64) {
         self.imported.fetch_add(count, Ordering::Relaxed);
     }
 
-    /// Records exported so far.
+    /// Returns the number of records exported since startup.
     #[must_use]
     pub fn exported(&self) -> u64 {
         self.exported.load(Ordering::Relaxed)
     }
 
-    /// Records imported so far.
+    /// Returns the number of records that imports have created or changed since startup.
     #[must_use]
     pub fn imported(&self) -> u64 {
         self.imported.load(Ordering::Relaxed)
     }
 
-    /// Reads so far.
+    /// Returns the number of reads served since startup.
     #[must_use]
     pub fn reads(&self) -> u64 {
         self.reads.load(Ordering::Relaxed)
     }
 
-    /// Writes so far.
+    /// Returns the number of writes served since startup.
     #[must_use]
     pub fn writes(&self) -> u64 {
         self.writes.load(Ordering::Relaxed)

@@ -1,15 +1,16 @@
-//! How long calls have taken, by kind and outcome, as histograms that many threads add to at once.
+//! Lock-free request latency histograms, by method and outcome.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// The upper bounds of the buckets, in microseconds: from an answer out of memory to a call that gave up.
+/// The inclusive upper bounds of the latency buckets, in microseconds. They range from an in-memory read to a
+/// request that timed out.
 pub const BOUNDS_US: [u64; 15] = [
     50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     5_000_000,
 ];
 
-/// Kinds of calls.
+/// The request methods for which latency is recorded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "they are named like the calls")]
 pub enum Method {
@@ -23,7 +24,7 @@ pub enum Method {
     Update,
 }
 
-/// All kinds in their order, with the names that metrics give them.
+/// Every method with its metric label. The order must match `Method`, whose discriminant indexes this array.
 const METHODS: [(Method, &str); 8] = [
     (Method::BatchGet, "batch_get"),
     (Method::Create, "create"),
@@ -36,47 +37,47 @@ const METHODS: [(Method, &str); 8] = [
 ];
 
 impl Method {
-    /// As metrics and traces have it.
+    /// Returns the method's name in metrics and traces, such as `batch_get`.
     #[must_use]
     pub fn name(self) -> &'static str {
         METHODS[self as usize].1
     }
 }
 
-/// One histogram. Its last bucket has no bound.
+/// A latency histogram. Its last bucket has no upper bound.
 #[derive(Debug, Default)]
 struct Histogram {
     counts: [AtomicU64; BOUNDS_US.len() + 1],
     sum_us: AtomicU64,
 }
 
-/// A histogram at one moment.
+/// A snapshot of the latency histogram for one method and outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed {
-    /// The name of their method.
+    /// The method's name, such as `get`.
     pub method: &'static str,
-    /// Whether the calls succeeded.
+    /// Whether this histogram counts successful requests or failed requests.
     pub succeeded: bool,
-    /// Calls in each bucket alone.
+    /// The number of requests in each bucket. The counts are not cumulative.
     pub counts: [u64; BOUNDS_US.len() + 1],
-    /// Of all calls together, in microseconds.
+    /// The total latency of all counted requests, in microseconds.
     pub sum_us: u64,
 }
 
-/// The histograms of a node.
+/// A node's request latency histograms, one for each method and outcome.
 #[derive(Debug, Default)]
 pub struct Durations {
-    /// Of calls that failed, and of those that succeeded.
+    /// Two histograms for each method: index 0 for failed requests, and index 1 for successful requests.
     methods: [[Histogram; 2]; METHODS.len()],
 }
 
 impl Durations {
-    /// Counts a call.
+    /// Records the latency of one request.
     pub fn add(&self, method: Method, succeeded: bool, duration: Duration) {
         self.add_many(method, succeeded, duration, 1);
     }
 
-    /// Counts calls that took the same time.
+    /// Records `request_count` requests that each took `latency`.
     pub fn add_many(&self, method: Method, succeeded: bool, each: Duration, calls: u32) {
         let us = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         let histogram = &self.methods[method as usize][usize::from(succeeded)];
@@ -85,14 +86,14 @@ impl Durations {
         histogram.sum_us.fetch_add(us(each.saturating_mul(calls)), Ordering::Relaxed);
     }
 
-    /// Calls of one kind that have succeeded.
+    /// Returns the number of successful requests for `method`.
     #[must_use]
     pub fn successes(&self, method: Method) -> u64 {
         let [_, succeeded] = &self.methods[method as usize];
         succeeded.counts.iter().map(|count| count.load(Ordering::Relaxed)).sum()
     }
 
-    /// All histograms that have counted something.
+    /// Returns a snapshot of every histogram that is not empty.
     #[must_use]
     pub fn observed(&self) -> Vec<Observed> {
         let mut observed = Vec::new();

@@ -1,4 +1,4 @@
-//! The newest lines of the log, for those who look at a node from outside.
+//! Keeps the most recent log events in memory, so that operators can read them remotely.
 
 use std::collections::VecDeque;
 use std::fmt::{Debug, Write};
@@ -13,28 +13,29 @@ use tracing_subscriber::layer::Context;
 
 use crate::env::Clock;
 
-/// As many are kept.
+/// The maximum number of log events that are kept in memory.
 const EVENTS_MAX: usize = 200;
 
-/// A longer text is cut.
+/// The maximum length of an event's text, in characters. Longer text is truncated.
 const TEXT_CHARACTERS_MAX: usize = 1_000;
 
-/// One line of the log.
+/// One recorded log event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct LogEvent {
-    /// Grows by one with each.
+    /// The event's sequence number, which increases by one with each event.
     pub number: u64,
-    /// When, in milliseconds since the Unix epoch.
+    /// The time of the event, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// `ERROR`, `WARN` or `INFO`.
+    /// The log level: `ERROR`, `WARN` or `INFO`.
     pub level: &'static str,
-    /// The message and its fields.
+    /// The log message, followed by its fields as `name=value` pairs.
     pub text: String,
 }
 
-/// The newest events.
+/// A ring buffer of the most recent log events.
 pub struct LogEvents {
     clock: Arc<dyn Clock>,
+    /// The last sequence number that was assigned, and the buffered events from oldest to newest.
     kept: Mutex<(u64, VecDeque<LogEvent>)>,
 }
 
@@ -43,7 +44,7 @@ impl LogEvents {
         Self { clock, kept: Mutex::default() }
     }
 
-    /// Those after a number, the oldest first.
+    /// Returns the buffered events whose sequence number is greater than `number`, oldest first.
     #[must_use]
     pub fn after(&self, number: u64) -> Vec<LogEvent> {
         self.kept.lock().1.iter().filter(|event| event.number > number).cloned().collect()
@@ -61,7 +62,7 @@ impl LogEvents {
     }
 }
 
-/// Writes events down as a line of text.
+/// Formats the message and fields of a log event as text.
 #[derive(Default)]
 struct Line {
     message: String,
@@ -82,7 +83,7 @@ impl Visit for Line {
     }
 }
 
-/// Keeps what is logged.
+/// A `tracing` layer that copies log events into the in-memory buffer.
 pub(super) struct Recorder(pub(super) Arc<LogEvents>);
 
 impl<S: Subscriber> Layer<S> for Recorder {

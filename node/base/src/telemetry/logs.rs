@@ -1,4 +1,4 @@
-//! Logs to standard error, with a filter that can be changed meanwhile.
+//! Sets up logging to standard error, with a filter that can be changed at runtime.
 
 use std::io::{IsTerminal, stderr};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::events::{LogEvents, Recorder};
 use super::{LogFormat, TelemetryConfig, traces};
 use crate::env::Clock;
 
-/// What a process tells of itself while it runs.
+/// A handle to the process's logging and tracing: the log filter, the recent events and the trace exporter.
 pub struct Logs {
     filter: Handle<EnvFilter, Registry>,
     configured: String,
@@ -26,18 +26,20 @@ pub struct Logs {
 }
 
 impl Logs {
-    /// Begins to log to standard error and, if there is a collector, to send traces there. Without effect if
-    /// something logs already. Call it on the runtime of `node`, the name under which traces are sent.
+    /// Starts logging to standard error, and exporting traces if a collector is configured. Has no effect on
+    /// logging if a global subscriber is already installed.
+    ///
+    /// `node` is the instance name that traces carry. Call this function on the node's tokio runtime.
     ///
     /// # Errors
-    /// Names the setting that is malformed.
+    /// Returns a message that names the invalid setting.
     pub fn start(config: &TelemetryConfig, node: &str, clock: Arc<dyn Clock>) -> Result<Arc<Self>, String> {
         let parsed = parse(&config.log_filter);
         let parsed =
             parsed.map_err(|error| format!("telemetry.log_filter is {:?}: {error}", config.log_filter))?;
         let (filter, handle) = reload::Layer::new(parsed);
-        // Errors of the log would be told on standard error as well, and where that cannot be written the task
-        // would panic: a full disk with the log on it must not end the node.
+        // Internal logging errors would also go to standard error, and would panic if it is not writable. A
+        // full log disk must not crash the node.
         let lines = fmt::layer().with_writer(stderr).log_internal_errors(false);
         let lines: Box<dyn Layer<Registry> + Send + Sync> = match config.log_format {
             LogFormat::Human => lines.with_ansi(stderr().is_terminal()).boxed(),
@@ -70,10 +72,11 @@ impl Logs {
         }))
     }
 
-    /// Changes what is logged from now on; an empty filter stands for the configured one. Says which is in force.
+    /// Replaces the log filter, and returns the filter that is now active. An empty `filter` restores the
+    /// configured filter.
     ///
     /// # Errors
-    /// The filter is malformed.
+    /// Fails if the filter is malformed.
     pub fn set_filter(&self, filter: &str) -> Result<String, String> {
         let filter = if filter.is_empty() { &self.configured } else { filter };
         let parsed = parse(filter).map_err(|error| error.to_string())?;
@@ -83,19 +86,20 @@ impl Logs {
         Ok(filter.to_owned())
     }
 
-    /// What is logged now.
+    /// Returns the active log filter.
     #[must_use]
     pub fn filter(&self) -> String {
         self.in_force.lock().clone()
     }
 
-    /// The newest events.
+    /// Returns the buffer of recent log events.
     #[must_use]
     pub fn events(&self) -> &LogEvents {
         &self.events
     }
 
-    /// Sends the spans that still wait. It blocks, so not on the runtime, which must still run.
+    /// Flushes pending spans and shuts down the trace exporter. This blocks, so call it outside the tokio
+    /// runtime, but while the runtime is still running.
     pub fn finish(&self) {
         if let Some(Err(error)) = self.spans.as_ref().map(SdkTracerProvider::shutdown) {
             crate::warn!(%error, "cannot flush the remaining traces");
@@ -104,7 +108,7 @@ impl Logs {
 }
 
 fn parse(filter: &str) -> Result<EnvFilter, Box<dyn std::error::Error + Send + Sync>> {
-    // Spans are for the collector; each would stand on every line of its call.
+    // Hide trace spans from the log. Otherwise every log line of a traced request would repeat them.
     Ok(EnvFilter::try_new(filter)?.add_directive(format!("{}=off", traces::TARGET).parse()?))
 }
 

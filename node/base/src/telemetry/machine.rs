@@ -1,17 +1,18 @@
-//! What the process may use of its machine.
+//! Detects the memory and CPU cores that are available to the process.
 
 use std::path::Path;
 
 use sysinfo::System;
 
-/// Memory that a node needs beside its records: log, queues, connections, the program itself.
+/// The memory that a node needs in addition to its record cache: for the log, queues, connections and the
+/// binary.
 const BESIDE_RECORDS_BYTES: u64 = 256 << 20;
 
-/// The least that records get.
+/// The minimum size of an automatically sized record cache.
 const RECORDS_BYTES_MIN: u64 = 64 << 20;
 
-/// Memory for records on this machine: half of what it has, or the container is allowed, beyond what a node
-/// needs anyway. The other half is for bursts, the page cache of the disk, and other programs.
+/// Returns the default size of the record cache: half of the machine's or container's memory, after
+/// subtracting a fixed overhead. The other half is left for bursts, the page cache and other processes.
 #[must_use]
 pub fn record_bytes() -> usize {
     let mut system = System::new();
@@ -21,11 +22,15 @@ pub fn record_bytes() -> usize {
     usize::try_from(share(system.total_memory().min(allowed))).unwrap_or(usize::MAX)
 }
 
-/// The lowest memory limit of this process's cgroup and its ancestors. systemd sets it on the service or its slice, and a
-/// container sees it at the root. `cgroups` is in the format of `/proc/self/cgroup` (cgroups(7)).
+/// Returns the lowest memory limit of this process's cgroup and its ancestors, in bytes. `cgroups` is the
+/// content of `/proc/self/cgroup`.
+///
+/// Ancestors matter because systemd may set the limit on the service's slice, and a container sees its limit
+/// at the root.
 fn cgroup_memory_limit(cgroups: &str, mount: &Path) -> Option<u64> {
     let limit_of = |line: &str| {
         let (controllers, cgroup) = line.split_once(':')?.1.split_once(':')?;
+        // An empty controller list denotes cgroup v2. The `memory` controller denotes cgroup v1.
         let (hierarchy, files): (_, &[&str]) = match controllers {
             "" => (mount.to_owned(), &["memory.max", "memory.high"]),
             _ if controllers.split(',').any(|name| name == "memory") => {
@@ -36,14 +41,16 @@ fn cgroup_memory_limit(cgroups: &str, mount: &Path) -> Option<u64> {
         let levels = Path::new(cgroup.trim_start_matches('/')).ancestors();
         let directories = levels.map(|level| hierarchy.join(level));
         let paths = directories.flat_map(|directory| files.iter().map(move |file| directory.join(file)));
-        // A cgroup without a limit has the value `max`.
+        // A cgroup without a limit has the value `max`, which fails to parse and is skipped.
         paths.filter_map(|path| std::fs::read_to_string(path).ok()?.trim().parse().ok()).min()
     };
     cgroups.lines().filter_map(limit_of).min()
 }
 
-/// Memory for records in a process that is to take about `process_bytes`. The rest is for the log, the database, the
-/// outcomes that retries ask for, and the gaps between records, which grow with the records.
+/// Returns the size of the record cache for a process that should use about `process_bytes` in total.
+///
+/// The remainder is for the log, the database, stored results for retries, and fragmentation, which grows
+/// with the cache.
 pub fn record_bytes_within(process_bytes: usize) -> usize {
     process_bytes - (process_bytes / 2).min((128 << 20) + process_bytes / 4)
 }
@@ -52,7 +59,8 @@ fn share(memory_bytes: u64) -> u64 {
     (memory_bytes.saturating_sub(BESIDE_RECORDS_BYTES) / 2).max(RECORDS_BYTES_MIN)
 }
 
-/// Cores that the process may use, by affinity and the container's quota; 0 if nobody tells.
+/// Returns the number of CPU cores that the process may use, given its affinity and container quota. Returns
+/// 0 if the number is unknown.
 #[must_use]
 pub fn cores() -> u32 {
     std::thread::available_parallelism().map_or(0, |cores| u32::try_from(cores.get()).unwrap_or(u32::MAX))

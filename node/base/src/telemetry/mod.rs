@@ -1,4 +1,4 @@
-//! What a node tells about itself: logs, traces, counters, CPU time.
+//! A node's observability: logs, traces, counters, readiness and resource usage.
 
 mod config;
 mod counters;

@@ -1,13 +1,13 @@
-//! Whether a node takes calls.
+//! Tracks whether the node is ready to serve requests.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use tokio::sync::watch;
 
-/// Whether a node takes calls; unready at first.
+/// A shared flag that says whether the node is ready to serve requests. It is initially false.
 #[derive(Debug)]
 pub struct Readiness {
-    // Each call looks at the flag; the watch is for those who wait for a change.
+    // Every request reads the atomic, which is cheap. The watch channel is for tasks that wait for a change.
     flag: AtomicBool,
     changes: watch::Sender<bool>,
 }
@@ -19,19 +19,19 @@ impl Default for Readiness {
 }
 
 impl Readiness {
-    /// Sets it.
+    /// Sets the readiness, and notifies watchers if it has changed.
     pub fn set(&self, ready: bool) {
         self.flag.store(ready, Ordering::Relaxed);
         self.changes.send_if_modified(|last| std::mem::replace(last, ready) != ready);
     }
 
-    /// Whether it takes calls now.
+    /// Returns whether the node is ready to serve requests.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.flag.load(Ordering::Relaxed)
     }
 
-    /// Follows it.
+    /// Returns a receiver that is notified whenever the readiness changes.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<bool> {
         self.changes.subscribe()

@@ -1,26 +1,27 @@
-//! Counters of the Redis front end.
+//! The counters of the Redis front end.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-/// Why an acknowledged write was not stored.
+/// The reason that a Redis write was acknowledged but not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiscardRule {
-    /// The key was deleted, and its library never reuses an ID.
+    /// The key was deleted, and its logout rule is `never` because its session library never reuses an ID.
     Never,
-    /// The connection had read a generation that somebody else has deleted since.
+    /// The connection had read the key, and another client has since deleted that generation of the key.
     IfSeenAbsent,
-    /// A delete from another region arrived while a transaction on several owners was being committed.
+    /// A delete from another region arrived while a transaction that spans several owner nodes was being
+    /// committed.
     Superseded,
 }
 
 impl DiscardRule {
-    /// All of them.
+    /// All discard rules, in declaration order.
     pub const ALL: [Self; 3] = [Self::Never, Self::IfSeenAbsent, Self::Superseded];
 
-    /// The label in metrics and logs.
+    /// Returns the rule's label in metrics and logs.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -31,25 +32,25 @@ impl DiscardRule {
     }
 }
 
-/// How often one command was called.
+/// The call and error counts of one Redis command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommandCount {
-    /// In lowercase.
+    /// The command's name in lowercase.
     pub name: &'static str,
-    /// Including those that failed.
+    /// The number of calls, including failed calls.
     pub calls: u64,
-    /// Calls whose reply was an error.
+    /// The number of calls that returned an error.
     pub errors: u64,
 }
 
-/// Connections of Redis clients.
+/// The connection counts of the Redis port.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConnectionCounts {
-    /// Open now.
+    /// The number of connections that are currently open.
     pub open: u64,
-    /// Accepted since the start.
+    /// The number of connections accepted since startup.
     pub accepted: u64,
-    /// Rejected because of the connection limit.
+    /// The number of connections rejected because of the connection limit.
     pub rejected: u64,
 }
 
@@ -60,7 +61,8 @@ struct CommandCounter {
     errors: AtomicU64,
 }
 
-/// Counts a run of the same command with one atomic operation, because all threads share the counters.
+/// Batches updates to the shared command counters. Consecutive calls of the same command need only one atomic
+/// operation, which reduces contention between threads.
 pub struct CommandTally<'a> {
     counters: &'a [CommandCounter],
     index: usize,
@@ -94,7 +96,7 @@ impl Drop for CommandTally<'_> {
     }
 }
 
-/// What the Redis front end has done since the start.
+/// The command, connection and discarded write counts of the Redis front end since startup.
 #[derive(Debug, Default)]
 pub struct RedisCounters {
     discarded: [AtomicU64; DiscardRule::ALL.len()],
@@ -108,25 +110,26 @@ impl RedisCounters {
         self.discarded[rule as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The writes that a rule has discarded.
+    /// Returns the number of writes that `rule` has discarded.
     #[must_use]
     pub fn discarded(&self, rule: DiscardRule) -> u64 {
         self.discarded[rule as usize].load(Ordering::Relaxed)
     }
 
-    /// Names the commands, which are then counted by their index.
+    /// Creates a counter for each command name. Commands are then identified by their index in `names`. Only
+    /// the first call has an effect.
     pub fn register_commands(&self, names: impl Iterator<Item = &'static str>) {
         let counter = |name| CommandCounter { name, calls: AtomicU64::new(0), errors: AtomicU64::new(0) };
         self.commands.get_or_init(|| names.map(counter).collect());
     }
 
-    /// Starts to count commands. They are visible once the tally is dropped.
+    /// Starts a batch of command counts. All of its counts are visible once the returned tally is dropped.
     #[inline]
     pub fn tally(&self) -> CommandTally<'_> {
         CommandTally { counters: self.commands.get().map_or(&[], Vec::as_slice), index: 0, calls: 0 }
     }
 
-    /// The commands that were called at least once.
+    /// Returns the counts of all commands that were called at least once.
     pub fn commands(&self) -> impl Iterator<Item = CommandCount> {
         let count = |counter: &CommandCounter| CommandCount {
             name: counter.name,
@@ -146,14 +149,14 @@ impl RedisCounters {
         self.connections.lock().open -= 1;
     }
 
-    /// Returns the new total.
+    /// Counts a rejected connection, and returns the total number of rejected connections.
     pub fn connection_rejected(&self) -> u64 {
         let mut connections = self.connections.lock();
         connections.rejected += 1;
         connections.rejected
     }
 
-    /// The current connection counts.
+    /// Returns the current connection counts.
     #[must_use]
     pub fn connections(&self) -> ConnectionCounts {
         *self.connections.lock()
@@ -163,7 +166,8 @@ impl RedisCounters {
         *self.unprotected_families.lock() = families;
     }
 
-    /// The prefixes of large key families that look like sessions and have no logout rule, with the keys created.
+    /// Returns the key prefixes that have many session-like keys but no logout rule, each with the number of
+    /// keys created.
     #[must_use]
     pub fn unprotected_families(&self) -> Vec<(String, u64)> {
         self.unprotected_families.lock().clone()

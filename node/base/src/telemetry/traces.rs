@@ -1,6 +1,8 @@
-//! Traces that go over nodes: in and on by W3C Trace Context, spans to an OpenTelemetry collector.
+//! Distributed tracing. Trace context is propagated in the W3C Trace Context format, and spans are exported
+//! to an OpenTelemetry collector.
 //!
-//! Spans have a target of their own, so that logs do without them, and without a collector none is made.
+//! Spans use a dedicated `tracing` target, which keeps them out of the logs. No spans are recorded unless a
+//! collector is configured.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -24,33 +26,35 @@ use tracing_opentelemetry::OpenTelemetrySpanExt;
 use super::TelemetryConfig;
 use crate::env::{Rng, SharedRng};
 
-/// The target of all spans.
+/// The `tracing` target of all exported spans.
 pub(super) const TARGET: &str = "sojourn_trace";
 
-/// The header, and the name in a carrier.
+/// The name of the W3C header that carries the trace context.
 const TRACEPARENT: &str = "traceparent";
 
-/// What is longer is no `traceparent` of version 00.
+/// The length of a version 00 `traceparent` value. Longer values are invalid.
 const TRACEPARENT_BYTES_MAX: usize = 55;
 
-/// Where a trace goes on: the value of a `traceparent` header.
+/// The value of a W3C `traceparent` header, which identifies the parent span of a remote operation.
 pub type TraceParent = Arc<str>;
 
-/// Which calls are traced.
+/// Decides which requests are traced, and creates their spans.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Traces {
-    /// The share of calls that begin a trace if they bring none; none: there is no collector.
+    /// The fraction of requests without a trace context that start a new trace. `None` if no collector is
+    /// configured.
     begun_ratio: Option<f64>,
 }
 
 impl Traces {
-    /// As a node is configured.
+    /// Creates the trace sampler from the node's telemetry settings.
     #[must_use]
     pub fn new(config: &TelemetryConfig) -> Self {
         Self { begun_ratio: (!config.trace_endpoint.is_empty()).then_some(config.trace_ratio) }
     }
 
-    /// The span of a call: in its caller's trace, or in a new one.
+    /// Creates the server span for a request. If the request has a `traceparent`, the span continues that
+    /// trace. Otherwise, a sampled fraction of requests start a new trace, and the rest get a disabled span.
     #[must_use]
     pub fn of_call(self, method: &'static str, caller: &str, rng: &SharedRng) -> Span {
         let Some(ratio) = self.begun_ratio else { return Span::none() };
@@ -66,7 +70,7 @@ impl Traces {
     }
 }
 
-/// A part of the current call, if that is traced.
+/// Creates a child span of the current request. Returns a disabled span if the request is not traced.
 #[must_use]
 pub fn part(name: &'static str) -> Span {
     if is_traced(&Span::current()) {
@@ -76,7 +80,7 @@ pub fn part(name: &'static str) -> Span {
     }
 }
 
-/// The application of a write that a traced call made at another node.
+/// Creates the span for applying a replicated write, as part of the trace of the request that made the write.
 #[must_use]
 pub fn of_apply(writer: &TraceParent) -> Span {
     let span = info_span!(target: TARGET, parent: None, "apply", otel.name = "apply", otel.kind = "consumer");
@@ -84,7 +88,7 @@ pub fn of_apply(writer: &TraceParent) -> Span {
     span
 }
 
-/// Notes why the current call has failed.
+/// Marks the current request's span as failed with `reason`, if the request is traced.
 pub fn failed(reason: &str) {
     let span = Span::current();
     if is_traced(&span) {
@@ -92,7 +96,7 @@ pub fn failed(reason: &str) {
     }
 }
 
-/// Where the trace of the current call goes on, if it is traced.
+/// Returns the `traceparent` value to send to other nodes, or `None` if the current request is not traced.
 #[must_use]
 pub fn current() -> Option<TraceParent> {
     let span = Span::current();
@@ -108,7 +112,8 @@ pub fn current() -> Option<TraceParent> {
     carrier.remove(TRACEPARENT).map(Arc::from)
 }
 
-/// What came from outside, if it may be a `traceparent`.
+/// Accepts a `traceparent` value from a peer. Returns `None` if the value is empty or too long; its syntax is
+/// not checked.
 #[must_use]
 pub fn received(traceparent: &str) -> Option<TraceParent> {
     (!traceparent.is_empty() && traceparent.len() <= TRACEPARENT_BYTES_MAX).then(|| traceparent.into())
@@ -118,18 +123,20 @@ fn is_traced(span: &Span) -> bool {
     span.metadata().is_some_and(|metadata| metadata.target() == TARGET)
 }
 
-/// Whatever is no `traceparent` begins a trace of its own.
+/// Sets the parent of `span` from a `traceparent` value. With an empty or malformed value, the span starts a
+/// new trace.
 fn join(span: &Span, parent: &str) {
     if span.is_disabled() || parent.is_empty() {
         return;
     }
     let carrier = HashMap::from([(TRACEPARENT.to_owned(), parent.to_owned())]);
     let context = TraceContextPropagator::new().extract_with_context(&Context::new(), &carrier);
-    // It fails only without a collector.
+    // This fails only if no collector is configured.
     let _ = span.set_parent(context);
 }
 
-/// Builds the OTLP exporter. Must be called on the runtime that is to send the spans.
+/// Builds a tracer provider that exports spans over OTLP. Must be called on the runtime that will send the
+/// spans.
 pub(super) fn exporter(config: &TelemetryConfig, node: &str) -> Result<SdkTracerProvider, String> {
     let mut exporter = SpanExporter::builder().with_tonic().with_endpoint(&config.trace_endpoint);
     if config.trace_endpoint.to_ascii_lowercase().starts_with("https://") {
@@ -146,9 +153,11 @@ pub(super) fn exporter(config: &TelemetryConfig, node: &str) -> Result<SdkTracer
     Ok(SdkTracerProvider::builder().with_batch_exporter(exporter).with_resource(resource).build())
 }
 
-/// The exporter trusts no CA by default.
+/// Builds the TLS configuration for the collector. It trusts the CAs in `ca_file`, or the system's root
+/// certificates if the path is empty.
 fn collector_tls(ca_file: &Path) -> Result<ClientTlsConfig, String> {
     if ca_file.as_os_str().is_empty() {
+        // The exporter trusts no CA by default, so the system's roots must be enabled explicitly.
         return Ok(ClientTlsConfig::new().with_native_roots());
     }
     let unusable =

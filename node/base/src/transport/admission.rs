@@ -1,4 +1,5 @@
-//! Which node certificates still open something.
+//! The hooks through which the transport asks whether an authenticated caller is allowed, and with which
+//! limits.
 
 use std::sync::Arc;
 
@@ -9,37 +10,42 @@ use super::buffers::Account;
 use crate::security::PeerIdentity;
 use crate::status::Failure;
 
-/// Knows which nodes were removed from the cluster.
+/// The admission policy for authenticated callers: which methods they may call, and which limits apply to
+/// their connections.
 pub trait Admission: Send + Sync + 'static {
-    /// Whether a caller was removed, so that it may call nothing but what tells it so.
+    /// Returns whether `caller` is a node that was removed from the cluster. Such a node can reach only the
+    /// internal services, which report the removal to it.
     fn is_removed(&self, caller: &PeerIdentity) -> bool;
 
-    /// Whether a caller may call a method at all, by its path.
+    /// Checks whether `caller` may call the gRPC method at `path`.
     ///
     /// # Errors
-    /// It may not.
+    /// Returns the failure to send to the caller if the method is denied.
     fn may_call(&self, caller: &PeerIdentity, path: &str) -> Result<(), Failure> {
         let _ = (caller, path);
         Ok(())
     }
 
-    /// Connections that a caller may have at the same time; none: as many as there is room for.
+    /// Returns the maximum number of concurrent connections for `caller`, or `None` if only the node-wide
+    /// limit applies.
     fn connections_max(&self, caller: &PeerIdentity) -> Option<u32> {
         let _ = caller;
         None
     }
 
-    /// The account for the buffers of a new connection; `None` if they have no limit.
+    /// Opens the account that tracks a new connection's buffer memory. Returns `None` if the caller's buffers
+    /// are not limited.
     fn open_account(&self, caller: &PeerIdentity) -> Option<Account> {
         let _ = caller;
         None
     }
 
-    /// Completes when a node is removed, or a client loses its last grant. Its connections are then closed.
+    /// Returns a future that completes when a node is removed, or when a client loses its last grant. The
+    /// transport then closes the caller's connections.
     fn removed(&self, caller: &PeerIdentity) -> BoxFuture<'static, ()>;
 }
 
-/// Nobody is ever removed.
+/// An admission policy that allows every authenticated caller.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Everybody;
 

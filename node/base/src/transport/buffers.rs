@@ -1,7 +1,7 @@
-//! Bounds the memory that requests and responses of clients occupy, per connection and per node.
+//! Limits the memory that client requests and responses use, per connection and per node.
 //!
-//! Like `maxmemory-clients` in Redis, it closes the connection that holds the most. Failing the allocation that happens
-//! to cross the limit would punish clients that behave.
+//! Like `maxmemory-clients` in Redis, it closes the connection that uses the most memory. Failing whichever
+//! allocation crosses the limit would penalize well-behaved clients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// The budget that all client connections of a node share. One connection may use half of it.
+/// The memory budget that all client connections of a node share. One connection may use at most half of it.
 pub struct ClientBuffers {
     bytes_max: usize,
     next_id: AtomicU64,
@@ -19,13 +19,14 @@ pub struct ClientBuffers {
 
 #[derive(Default)]
 struct Ledger {
-    /// Only the accounts that exceed their free bytes, with the excess.
+    /// The metered bytes and the eviction token of each account, by account ID. Contains only accounts that
+    /// exceed their unmetered allowance.
     accounts: BTreeMap<u64, (usize, CancellationToken)>,
     bytes: usize,
     evictions: u64,
 }
 
-/// The memory of one connection.
+/// Tracks the buffer memory that one connection uses.
 #[derive(Clone)]
 pub struct Account(Arc<Balance>);
 
@@ -37,7 +38,7 @@ struct Balance {
     evicted: CancellationToken,
 }
 
-/// A buffer that counts against an account until it is dropped.
+/// A guard that counts a buffer's size against a connection's account until it is dropped.
 pub struct Charge {
     account: Account,
     bytes: usize,
@@ -48,7 +49,8 @@ impl ClientBuffers {
         Arc::new(Self { bytes_max, next_id: AtomicU64::new(0), ledger: Mutex::default() })
     }
 
-    /// An account that stays within `free_bytes` takes no shared lock, and is never evicted.
+    /// Opens an account for a new connection. While the account uses at most `unmetered_bytes`, it takes no
+    /// shared lock and is never evicted.
     pub fn open_account(self: &Arc<Self>, free_bytes: usize) -> Account {
         Account(Arc::new(Balance {
             id: self.next_id.fetch_add(1, Ordering::Relaxed),
@@ -59,12 +61,13 @@ impl ClientBuffers {
         }))
     }
 
+    /// Records an account's current usage in the ledger, and evicts connections until the limits are met.
     fn update(&self, balance: &Balance) {
         let mut ledger = self.ledger.lock();
         ledger.remove(balance.id);
-        // Read under the lock, so that the last of concurrent updates sees the final value.
+        // Read the usage under the lock, so that the last of several concurrent updates sees the final value.
         let excess = balance.bytes.load(Ordering::Relaxed).saturating_sub(balance.free_bytes);
-        // An evicted connection is about to free its memory.
+        // Do not count an evicted connection, because it is about to free its memory.
         if excess == 0 || balance.evicted.is_cancelled() {
             return;
         }
@@ -90,7 +93,7 @@ impl Ledger {
         let Some((bytes, evicted)) = self.remove(id) else { return };
         evicted.cancel();
         self.evictions += 1;
-        // A client that reconnects in a loop must not flood the log.
+        // Log exponentially less often, so that a client that reconnects in a loop cannot flood the log.
         if self.evictions.is_power_of_two() {
             crate::warn!(
                 bytes,
@@ -109,7 +112,7 @@ impl Account {
         charge
     }
 
-    /// The connection must close when this is cancelled.
+    /// Returns the token that is canceled when this account is evicted. The connection must then close.
     pub fn evicted(&self) -> &CancellationToken {
         &self.0.evicted
     }
@@ -121,13 +124,15 @@ impl Charge {
     }
 
     pub fn set(&mut self, bytes: usize) {
-        // Wrapping addition of the difference also subtracts.
+        // If the buffer shrinks, the difference wraps around, and the wrapping addition below subtracts it.
         let difference = bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes));
         if difference == 0 {
             return;
         }
         let balance = &self.account.0;
         let before = balance.bytes.fetch_add(difference, Ordering::Relaxed);
+        // Skip the shared lock if the usage is within the unmetered allowance both before and after the
+        // change.
         if before.max(before.wrapping_add(difference)) > balance.free_bytes {
             balance.buffers.update(balance);
         }

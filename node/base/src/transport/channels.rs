@@ -1,4 +1,4 @@
-//! Channels to other nodes: lazily connected, TLS, the peer's identity checked.
+//! gRPC channels to other nodes. They connect lazily over TLS, and verify the peer's identity.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,43 +19,45 @@ use super::names::Names;
 use crate::env::{Connection, Environment};
 use crate::security::{IdentityError, NodeTls, PeerIdentity};
 
-/// Who must answer at the other end.
+/// The identity that the certificate of a dialed peer must have.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerExpectation {
-    /// One certain node.
+    /// A specific node, identified by its name and region.
     Node {
-        /// Its name.
+        /// The expected node name.
         name: String,
-        /// Its region.
+        /// The expected region.
         region: String,
     },
-    /// Any node of this cluster, for joining through a seed.
+    /// Any node of this cluster. Used when joining through a seed.
     AnyNode,
 }
 
-/// Opens channels to other nodes.
+/// Opens and caches gRPC channels to other nodes.
 pub trait PeerChannels: Send + Sync + 'static {
-    /// A channel to `host:port`. It connects on first use and again after each
-    /// loss, and is shared by everybody who asks for the same address and peer.
+    /// Returns a channel to `address` (`host:port`). The channel connects on first use, and reconnects after
+    /// a failure. Callers with the same address and expected peer share one channel.
     fn channel(&self, address: &str, expect: PeerExpectation) -> Channel;
 
-    /// Whoever asks next gets a new connection: this one has been silent for too long.
-    /// Who holds the old one keeps it until it breaks.
+    /// Removes an unresponsive channel from the cache, so that the next caller gets a new connection.
+    /// Existing users keep the old connection until it breaks.
     fn forget(&self, address: &str, expect: &PeerExpectation);
 
-    /// What was reached last behind each `host:port` with a name for a host, to be kept over a restart.
+    /// Returns the DNS cache: the last address reached for each `host:port` that has a host name. The node
+    /// saves it across restarts.
     fn resolved(&self) -> BTreeMap<String, String> {
         BTreeMap::new()
     }
 
-    /// What [`Self::resolved`] told before a restart: used while names cannot be resolved.
+    /// Restores the DNS cache that [`Self::resolved`] returned before a restart. Its addresses are used while
+    /// names cannot be resolved.
     fn recall(&self, _resolved: &BTreeMap<String, String>) {}
 }
 
-/// Addresses to use in place of the advertised ones: region → name → `host:port`.
+/// Addresses to dial instead of the advertised ones: a `host:port` by region and then by node name.
 pub type PeerRoutes = BTreeMap<String, BTreeMap<String, String>>;
 
-/// Channels over TLS and the network seam.
+/// The `PeerChannels` implementation that connects with mutual TLS over the `Network` trait.
 pub struct TlsChannels {
     dialer: Arc<Dialer>,
     routes: PeerRoutes,
@@ -67,12 +69,12 @@ struct Dialer {
     tls: NodeTls,
     limits: TransportLimits,
     names: Names,
-    /// Why connections to addresses were refused last: told again only when it changes.
+    /// The last connection error for each address. An error is logged again only when it changes.
     refusals: Mutex<BTreeMap<String, String>>,
 }
 
 impl TlsChannels {
-    /// Channels with this node's certificate.
+    /// Creates an empty channel cache whose connections present this node's certificate.
     #[must_use]
     pub fn new(env: Environment, tls: NodeTls, limits: TransportLimits, routes: PeerRoutes) -> Self {
         let dialer =
@@ -80,6 +82,7 @@ impl TlsChannels {
         Self { dialer, routes, open: Mutex::default() }
     }
 
+    /// Returns the configured route to the expected node, or `address` if there is none.
     fn route<'a>(&'a self, address: &'a str, expect: &PeerExpectation) -> &'a str {
         match expect {
             PeerExpectation::Node { name, region } => {
@@ -120,7 +123,7 @@ impl Dialer {
     fn channel(self: Arc<Self>, address: String, expect: PeerExpectation) -> Channel {
         let limits = &self.limits;
         let timeout = Duration::from_millis(limits.connect_timeout_ms);
-        // The URI only names the authority of requests; the connector below dials `address`.
+        // The URI only sets the HTTP/2 `:authority` header. The connector below dials `address`.
         let endpoint = Endpoint::from_static("http://peer.sojourn.internal")
             .initial_stream_window_size(limits.stream_window_bytes)
             .initial_connection_window_size(limits.connection_window_bytes)
@@ -153,6 +156,8 @@ impl Dialer {
             });
         match distrusted {
             Ok(distrusted) => {
+                // Cache the address only now that the certificate has proved that the expected node is behind
+                // it.
                 self.names.reach(address, place);
                 self.refusals.lock().remove(address);
                 Ok(Closable::new(stream, distrusted, ()))

@@ -1,4 +1,4 @@
-//! Ends a connection from outside, with every request and stream on it.
+//! A stream wrapper that lets other code abort a connection, including all requests on it.
 
 use std::io;
 use std::pin::Pin;
@@ -7,12 +7,12 @@ use std::task::{Context, Poll};
 use futures::future::BoxFuture;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
 
-/// A stream that fails once a future completes.
+/// An I/O stream that fails with `ConnectionAborted` once a given future completes.
 pub(super) struct Closable<S, T = ()> {
     stream: S,
-    /// `None` once it has completed.
+    /// The future that closes the stream. `None` once it has completed.
     close: Option<BoxFuture<'static, ()>>,
-    /// Lives as long as the connection.
+    /// A value that is kept alive for as long as the connection, such as a connection permit.
     pub(super) attachment: T,
 }
 
@@ -26,7 +26,10 @@ impl<S, T> Closable<S, T> {
         if self.close.is_some() { Ok(()) } else { Err(io::ErrorKind::ConnectionAborted.into()) }
     }
 
-    /// HTTP/2 always has a read pending, except while a peer that does not read blocks its writes.
+    /// Checks the close signal if a write is blocked, and otherwise returns `written` unchanged.
+    ///
+    /// Writes that make progress need no check, because HTTP/2 always has a read pending, which checks the
+    /// signal. The exception is when a peer stops reading and so blocks the writes.
     fn unless_closed<R>(
         &mut self,
         cx: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! Who may call what: a layer around all services.
+//! A tower layer that authorizes every gRPC request by the caller's certificate.
 
 use std::future::{Ready, ready};
 use std::sync::Arc;
@@ -17,18 +17,20 @@ use crate::env::Spawn;
 use crate::security::PeerIdentity;
 use crate::status::{Failure, Reason};
 
-/// Services that only nodes may call.
+/// The path prefixes of the internal services, which only nodes may call.
 const NODE_ONLY: [&str; 2] = ["/sojourn.replication.", "/sojourn.membership."];
 
-/// Refuses callers without an identity, clients on internal services, and removed nodes on all
-/// others. Internal services tell removed nodes themselves, each in its own way.
+/// A layer that rejects callers without a valid identity, clients that call internal services, and removed
+/// nodes that call public services. The internal services reject removed nodes themselves, each with its own
+/// response.
 #[derive(Clone)]
 pub(super) struct GuardLayer {
     pub(super) admission: Arc<dyn Admission>,
     pub(super) spawn: Arc<dyn Spawn>,
 }
 
-/// See [`GuardLayer`].
+/// The service that [`AuthorizationLayer`] creates. It authorizes each request, and meters the buffers of
+/// client requests.
 #[derive(Clone)]
 pub(super) struct Guard<S> {
     inner: S,
@@ -78,6 +80,7 @@ where
     }
 }
 
+/// Returns the caller's identity if the caller may call the method at `path`.
 fn admit(
     connection: Option<&PeerConnection>,
     path: &str,

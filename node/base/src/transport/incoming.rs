@@ -1,4 +1,4 @@
-//! Accepts connections: TLS handshakes side by side, bounded, timed.
+//! Accepts connections and runs their TLS handshakes concurrently, with a timeout and a concurrency limit.
 
 use std::io;
 use std::sync::Arc;
@@ -20,18 +20,19 @@ use super::slots::EvictingSlots;
 use crate::env::{Connection, Endpoints, Environment, Listener};
 use crate::security::{IdentityError, NodeTls, PeerIdentity};
 
-/// How long to wait after a failed accept (for example: out of file descriptors).
+/// How long to wait after `accept` fails, for example because the process has run out of file descriptors.
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
-/// What is known of a connection: the caller, or why its certificate was not accepted.
+/// Information about an accepted connection, which is attached to each of its requests.
 #[derive(Clone)]
 pub struct PeerConnection {
-    /// The verified caller; calls of an error are answered with UNAUTHENTICATED.
+    /// The caller's verified identity, or the reason why its certificate has none. In the error case, every
+    /// request fails with `UNAUTHENTICATED`.
     pub identity: Result<PeerIdentity, Arc<IdentityError>>,
     pub(super) account: Option<Account>,
 }
 
-/// One accepted connection. It is closed when its peer loses the right to it.
+/// An accepted TLS connection. It closes when its peer is revoked or removed, or exceeds the buffer limit.
 pub(super) type Accepted = Closable<TlsStream<Box<dyn Connection>>, (PeerConnection, Place)>;
 impl Connected for Accepted {
     type ConnectInfo = PeerConnection;
@@ -41,7 +42,8 @@ impl Connected for Accepted {
     }
 }
 
-/// Starts accepting; ends when the receiver is dropped.
+/// Spawns the accept loop, and returns the receiver of established connections. The loop ends when the
+/// receiver is dropped.
 pub(super) fn accept(
     mut listener: Box<dyn Listener>,
     tls: NodeTls,
@@ -71,6 +73,8 @@ pub(super) fn accept(
                 };
                 let (tls, sender, admission) = (tls.clone(), sender.clone(), admission.clone());
                 let room = room.clone();
+                // If all slots are taken, this evicts the oldest handshake, so that stalled sockets cannot
+                // lock out new callers.
                 let shaking = handshakes.acquire().await;
                 let handshake = async move {
                     let shaken = handshake(connection, &tls, &from, &*admission, &room);
@@ -78,7 +82,7 @@ pub(super) fn accept(
                         shaking.evicted.run_until_cancelled(tokio::time::timeout(timeout, shaken)).await;
                     drop(shaking);
                     if let Some(Ok(Some(accepted))) = shaken {
-                        // The receiver is gone only at shutdown.
+                        // The receiver is dropped only at shutdown, so the error can be ignored.
                         let _ = sender.send(Ok(accepted)).await;
                     }
                 };
@@ -89,6 +93,8 @@ pub(super) fn accept(
     receiver
 }
 
+/// Runs the TLS handshake and applies the connection limits. Returns `None` if the connection must be
+/// dropped.
 async fn handshake(
     connection: Box<dyn Connection>,
     tls: &NodeTls,
@@ -98,7 +104,8 @@ async fn handshake(
 ) -> Option<Accepted> {
     let stream = match TlsAcceptor::from(tls.server()).accept(connection).await {
         Ok(stream) => stream,
-        // It said nothing wrong: load balancers and supervisors look in this way whether the port is open.
+        // This is not worth a warning: load balancers and supervisors connect and disconnect to check that
+        // the port is open.
         Err(error) if has_hung_up(&error) => {
             crate::debug!(from, %error, "a connection closed before its TLS handshake");
             return None;
@@ -109,6 +116,8 @@ async fn handshake(
         }
     };
     let chain: Vec<_> = stream.get_ref().1.peer_certificates().unwrap_or_default().to_vec();
+    // Keep the connection even if the identity is invalid, so that its requests get an error that explains
+    // the problem.
     let identity = chain
         .first()
         .ok_or(IdentityError::Missing)

@@ -1,43 +1,48 @@
-//! Limits of connections, each with its default.
+//! The `[transport]` section of the node's configuration file: connection limits and their defaults.
 
 use serde::{Deserialize, Serialize};
 
 use crate::config_error::ConfigError;
 
-/// Limits of connections. All are enforced on every connection, of nodes too.
+/// Limits and timeouts for gRPC connections. Unless stated otherwise, they apply to both clients and nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TransportLimits {
-    /// Connections of clients at the same time; further ones are closed. Nodes and operators have room of
-    /// their own.
+    /// Maximum number of concurrent client connections. Further connections are closed. Nodes and operators
+    /// use a separate, reserved pool.
     pub connections_max: usize,
-    /// Memory for the requests and responses of all gRPC and Redis clients, in bytes. One connection may use half.
+    /// Maximum memory for the requests and responses of all gRPC and Redis clients, in bytes. One connection
+    /// may use half of it.
     pub client_buffer_bytes_max: usize,
-    /// Clients with room of their own, by the names in their certificates.
+    /// The certificate names of the clients that use the reserved connection pool, so that `connections_max`
+    /// cannot lock them out.
     pub operators: Vec<String>,
-    /// How long a TLS handshake may take, in milliseconds.
+    /// Timeout for a TLS handshake, in milliseconds.
     pub handshake_timeout_ms: u64,
-    /// How long connecting to another node may take, in milliseconds.
+    /// Timeout for connecting to another node, in milliseconds.
     pub connect_timeout_ms: u64,
-    /// Calls and streams under way on one connection.
+    /// Maximum number of concurrent requests and streams on one connection.
     pub streams_per_connection_max: u32,
-    /// Header list of a request, in bytes.
+    /// Maximum size of a request's headers, in bytes.
     pub header_list_bytes_max: u32,
-    /// One message, either way, in bytes.
+    /// Maximum size of one request or response message, in bytes.
     pub message_bytes_max: usize,
-    /// Flow control window of one stream, in bytes.
+    /// The HTTP/2 flow-control window of one stream, in bytes.
     pub stream_window_bytes: u32,
-    /// Flow control window of one connection, in bytes.
+    /// The HTTP/2 flow-control window of one connection, in bytes.
     pub connection_window_bytes: u32,
-    /// Streams that a caller reset and the node has not yet forgotten.
+    /// Maximum number of streams per connection that the caller has reset before the node could accept them.
+    /// Protects against HTTP/2 rapid reset attacks.
     pub pending_resets_max: usize,
-    /// Time between keep-alive pings, in milliseconds.
+    /// Interval between keepalive pings, in milliseconds.
     pub keepalive_interval_ms: u64,
-    /// How long a ping may stay unanswered, in milliseconds.
+    /// How long to wait for the response to a keepalive ping before closing the connection, in milliseconds.
     pub keepalive_timeout_ms: u64,
-    /// After this long a client is asked to connect anew, in milliseconds. 0: never.
+    /// The connection age at which the node asks the caller to reconnect, in milliseconds. 0 disables the
+    /// limit.
     pub connection_age_max_ms: u64,
-    /// How long what is under way may take to finish after that, in milliseconds.
+    /// How long in-flight requests have to finish after a connection reaches its maximum age, in
+    /// milliseconds.
     pub connection_age_grace_ms: u64,
 }
 
@@ -64,12 +69,12 @@ impl Default for TransportLimits {
 }
 
 impl TransportLimits {
-    /// Connections whose peer is not known yet.
+    /// Returns the maximum number of concurrent TLS handshakes.
     pub(super) fn handshakes_max(&self) -> usize {
         (self.connections_max / 8).clamp(16, 1_024)
     }
 
-    /// Refuses what cannot work.
+    /// Checks that the limits are within their allowed ranges.
     pub fn validate(&self) -> Result<(), ConfigError> {
         const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
         let times_ms = [

@@ -1,6 +1,7 @@
-//! Charges the messages of a gRPC stream to the account of its connection.
+//! Counts the messages of a gRPC stream against the buffer account of its connection.
 //!
-//! tonic keeps the buffers of a stream at the size of its largest message, so that size is charged until the stream ends.
+//! tonic keeps a stream's buffers at the size of its largest message, so that size stays charged until the
+//! stream ends.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -16,14 +17,16 @@ use tonic::codegen::http::{Request, Response};
 
 use super::buffers::{Account, Charge};
 
-/// A gRPC message starts with a flag byte and its length.
+/// The size of a gRPC message prefix: one flag byte and a 4-byte length.
 const PREFIX_BYTES: usize = 5;
-/// Smaller responses are not worth an allocation for their charge.
+/// The minimum size at which response data is charged, in bytes. Smaller data is not worth the extra
+/// allocation.
 const CHARGED_BYTES_MIN: usize = 4 << 10;
 
 type NextFrame = Option<Result<Frame<Bytes>, Status>>;
 
-/// Measures one stream. Handlers find it among the extensions of a client's request.
+/// Meters the buffer memory of one gRPC stream. Handlers can get it from the extensions of a client's
+/// request.
 pub struct StreamMeter {
     account: Account,
     received: Mutex<Received>,
@@ -31,11 +34,13 @@ pub struct StreamMeter {
 
 struct Received {
     largest: Charge,
-    /// The largest of the messages that the most recent data has completed.
+    /// The size of the most recently completed message, in bytes. If one data frame completed several
+    /// messages, this is the largest of them.
     latest_bytes: usize,
 }
 
 impl StreamMeter {
+    /// Creates a meter, wraps the body of `request` to feed it, and stores it in the request's extensions.
     pub(super) fn attach(account: Account, request: &mut Request<Body>) -> Arc<Self> {
         let received = Mutex::new(Received { largest: account.charge(0), latest_bytes: 0 });
         let meter = Arc::new(Self { account, received });
@@ -46,7 +51,8 @@ impl StreamMeter {
         meter
     }
 
-    /// Charges the message that has just been decoded, for as long as waiting requests keep parts of it.
+    /// Charges the size of the most recently decoded message. Keep the charge for as long as waiting requests
+    /// reference parts of that message.
     pub fn retain_latest_message(&self) -> Charge {
         self.account.charge(self.received.lock().latest_bytes)
     }
@@ -55,7 +61,8 @@ impl StreamMeter {
         if !response.body().is_end_stream() {
             let body = std::mem::take(response.body_mut());
             let mut body = ResponseBody { body, first: None, account: self.account.clone(), largest: None };
-            // HTTP/2 polls a body only when the client has room for it. Until then, a unary response would stay unmeasured.
+            // HTTP/2 polls a body only when the client's flow-control window is open. Poll the first frame
+            // now, because a unary response would otherwise stay uncharged until then.
             if let Poll::Ready(frame) = poll_fn(|cx| Poll::Ready(Pin::new(&mut body).poll_frame(cx))).await {
                 body.first = Some(frame);
             }
@@ -65,22 +72,24 @@ impl StreamMeter {
     }
 }
 
-/// PURE. Follows the message boundaries in a stream of bytes.
+/// Tracks the gRPC message boundaries in a stream of bytes. This type is pure: it uses no clock, randomness
+/// or I/O.
 #[derive(Default)]
 struct Framing {
-    /// The bytes of the current message that have arrived, including its prefix.
+    /// The number of bytes received of the current message, including its prefix.
     arrived: usize,
-    /// Its length, once the prefix has arrived.
+    /// The length of the current message without its prefix, in bytes. Valid only once the whole prefix has
+    /// arrived.
     length: u32,
 }
 
 impl Framing {
-    /// Returns the size of the largest message that `data` completes.
+    /// Consumes `data`, and returns the size of the largest message that it completes, if any.
     fn advance(&mut self, mut data: &[u8]) -> Option<usize> {
         let mut largest = None;
         while let [byte, ..] = data {
             let step = if self.arrived < PREFIX_BYTES {
-                // The flag is shifted out by the four bytes after it.
+                // The flag byte is shifted in too, but the four length bytes push it out of the `u32`.
                 self.length = self.length << 8 | u32::from(*byte);
                 1
             } else {
@@ -89,6 +98,7 @@ impl Framing {
             data = &data[step..];
             self.arrived += step;
             if self.arrived == PREFIX_BYTES + self.length as usize {
+                // `take` also resets the tracker for the next message.
                 largest = largest.max(Some(std::mem::take(self).arrived));
             }
         }
@@ -114,6 +124,8 @@ impl HttpBody for RequestBody {
             let completed = self.framing.advance(data);
             let mut received = self.meter.received.lock();
             received.latest_bytes = completed.unwrap_or(received.latest_bytes);
+            // Count an incomplete message too, so that a client cannot use uncharged memory by never
+            // finishing a message.
             let largest = received.largest.bytes().max(received.latest_bytes).max(self.framing.arrived);
             received.largest.set(largest);
         }
@@ -131,13 +143,13 @@ impl HttpBody for RequestBody {
 
 struct ResponseBody {
     body: Body,
-    /// The frame that was polled ahead.
+    /// The first frame, if `StreamMeter::meter_response` has already polled it.
     first: Option<NextFrame>,
     account: Account,
     largest: Option<Arc<Charge>>,
 }
 
-/// Keeps its charge while HTTP/2 buffers it, which may be after the body has ended.
+/// Response data that stays charged while HTTP/2 buffers it, which may be after the body has ended.
 struct ChargedData {
     data: Bytes,
     _charge: Arc<Charge>,
@@ -154,6 +166,7 @@ impl ResponseBody {
         if data.len() < CHARGED_BYTES_MIN {
             return data;
         }
+        // Frames share one charge, for the largest size so far. A larger frame gets a new charge.
         self.largest.take_if(|charge| charge.bytes() < data.len());
         let charge = self.largest.get_or_insert_with(|| Arc::new(self.account.charge(data.len())));
         Bytes::from_owner(ChargedData { data, _charge: charge.clone() })

@@ -1,7 +1,7 @@
-//! Connecting by name, also while nobody resolves it: then to what was reached last.
+//! Connects to peers by host name, and falls back to the last address that worked if DNS fails.
 //!
-//! The certificate must name the node and the host all the same, so that an address which
-//! somebody else has by now is refused, and only one that has passed is remembered.
+//! The fallback is safe because the certificate must still match the node and the host name. An address that
+//! now belongs to someone else is rejected, and only verified addresses are cached.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,13 +12,13 @@ use parking_lot::Mutex;
 
 use crate::env::{Connection, Environment};
 
-/// How long a name may take to be resolved.
+/// Timeout for resolving a host name.
 const LOOK_UP_MAX: Duration = Duration::from_secs(1);
-/// After a failure a name that was reached before is not looked up again for this long: the
-/// system may hold a thread for each attempt for half a minute.
+/// How long to use the cached address without resolving the name again after a DNS failure. Each attempt may
+/// block a system thread for half a minute.
 const LOOK_UP_PAUSE: Duration = Duration::from_secs(5);
 
-/// What was reached behind each `host:port` with a name for a host.
+/// Caches the last verified IP address and port for each `host:port` that has a host name.
 #[derive(Default)]
 pub(super) struct Names {
     known: Mutex<BTreeMap<String, Known>>,
@@ -26,12 +26,13 @@ pub(super) struct Names {
 
 struct Known {
     reached: String,
-    /// Until then it is not looked up.
+    /// The monotonic time before which the name is not resolved again.
     rests_until: Duration,
 }
 
 impl Names {
-    /// Connects to `host:port`; says to what it has connected.
+    /// Connects to `address` (`host:port`), trying each resolved address in turn. Returns the connection and
+    /// the resolved address that accepted it.
     pub(super) async fn connect(
         &self,
         env: &Environment,
@@ -51,13 +52,14 @@ impl Names {
         Err(failed)
     }
 
-    /// The right node has answered there.
+    /// Caches `resolved_address` for `address`, after the expected node has been verified there.
     pub(super) fn reach(&self, address: &str, place: String) {
         if !is_numeric(address) {
             self.remember(address, place, Duration::ZERO);
         }
     }
 
+    /// Resolves `address`, or returns its cached address if DNS fails or has failed recently.
     async fn find(&self, env: &Environment, address: &str) -> io::Result<Vec<String>> {
         let now = env.clock.monotonic();
         let reached = self.known.lock().get(address).map(|known| (known.reached.clone(), known.rests_until));
@@ -87,19 +89,21 @@ impl Names {
         match known.get_mut(address) {
             Some(known) => {
                 known.reached = reached;
+                // Keep the later time, so that a successful connection to the cached address does not cancel
+                // the DNS retry delay.
                 known.rests_until = known.rests_until.max(rests_until);
             }
             None => drop(known.insert(address.to_owned(), Known { reached, rests_until })),
         }
     }
 
-    /// What was reached last, by `host:port`.
+    /// Returns the cached address for each `host:port`.
     pub(super) fn reached(&self) -> BTreeMap<String, String> {
         let known = self.known.lock();
         known.iter().map(|(address, known)| (address.clone(), known.reached.clone())).collect()
     }
 
-    /// What [`Self::reached`] told before a restart.
+    /// Restores the entries that [`Self::snapshot`] returned before a restart.
     pub(super) fn recall(&self, resolved: &BTreeMap<String, String>) {
         let known = resolved.iter().map(|(address, reached)| {
             (address.clone(), Known { reached: reached.clone(), rests_until: Duration::ZERO })

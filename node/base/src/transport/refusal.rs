@@ -1,4 +1,4 @@
-//! Refuses a call whose request has not been read.
+//! Rejects a gRPC request whose body has not been read, without resetting its stream.
 
 use std::time::Duration;
 
@@ -9,14 +9,15 @@ use tonic::codegen::http::Response;
 use crate::env::Spawn;
 use crate::status::Failure;
 
-/// How long a refused request may take to end; that of a streaming call may never do so.
+/// How long to keep draining the body of a rejected request. A streaming request may never end by itself.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Answers at once, and discards the rest of the request in the background.
+/// Returns the error response for `failure` immediately, and drains the request body in the background.
 ///
-/// To drop the request would reset its stream. h2 remembers only 50 such streams, and counts data that was already under way
-/// on any other as an error of the caller. Too many errors close the connection, with the permitted calls on it. A stream
-/// stays open while it is drained, so the limit of streams bounds these tasks.
+/// Dropping the body would reset its stream. h2 remembers only 50 reset streams, and treats in-flight data
+/// for any other reset stream as an error of the caller. Too many errors close the connection, including its
+/// permitted requests. A stream stays open while it is drained, so the stream limit also bounds the number of
+/// drain tasks.
 pub(super) fn refuse(mut request: Body, failure: Failure, spawn: &dyn Spawn) -> Response<Body> {
     let drain = async move {
         let frames = async { while let Some(Ok(_)) = request.frame().await {} };

@@ -1,4 +1,5 @@
-//! How many connections there may be: clients share one limit, and cannot shut out nodes or operators.
+//! Limits the number of connections. Clients share one pool. Nodes and operators have a reserved pool, so
+//! clients cannot lock them out.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -11,24 +12,25 @@ use super::limits::TransportLimits;
 use crate::env::Clock;
 use crate::security::{IdentityError, PeerIdentity};
 
-/// Connections of nodes and operators together: several of each node of the largest cluster.
+/// The size of the connection pool for nodes and operators. It allows several connections from each node of
+/// the largest supported cluster.
 const RESERVED_MAX: usize = 4_096;
 
-/// The time from one line in the log about refused connections to the next.
+/// Minimum interval between log messages about rejected connections.
 const TELL_EVERY: Duration = Duration::from_secs(60);
 
-/// The connections of one node.
+/// Enforces a node's total and per-client connection limits.
 pub(super) struct Room {
     clients: Arc<Semaphore>,
     reserved: Arc<Semaphore>,
-    /// How many connections each client has.
+    /// The number of open connections, by client name.
     of_clients: Arc<Mutex<HashMap<String, u32>>>,
     limits: TransportLimits,
     clock: Arc<dyn Clock>,
     refusals: Mutex<Refusals>,
 }
 
-/// The place of a connection, until it is dropped.
+/// A guard that counts one connection against the limits until it is dropped.
 pub(super) struct Place {
     client: String,
     of_clients: Arc<Mutex<HashMap<String, u32>>>,
@@ -46,7 +48,7 @@ impl Drop for Place {
     }
 }
 
-/// Connections that found no room.
+/// The state for rate-limiting log messages about rejected connections.
 #[derive(Default)]
 struct Refusals {
     untold: u64,
@@ -65,12 +67,14 @@ impl Room {
         }
     }
 
-    /// Room for as long as a caller is connected; none if there are too many of its kind, or more than `most` of its own.
+    /// Acquires a permit for a new connection. Returns `None` if the caller's pool is exhausted, or if the
+    /// caller already has `caller_limit` connections.
     pub(super) fn of_caller(
         &self,
         identity: &Result<PeerIdentity, Arc<IdentityError>>,
         most: Option<u32>,
     ) -> Option<Place> {
+        // Nodes and callers without a valid identity are all counted under the empty name.
         let client = if let Ok(PeerIdentity::Client { name }) = identity { name.as_str() } else { "" };
         let is_reserved = match identity {
             Ok(PeerIdentity::Node { .. }) => true,

@@ -1,4 +1,4 @@
-//! Serves all of a node's services on one port.
+//! Serves all of a node's gRPC services on one port.
 
 use std::future::Future;
 use std::io;
@@ -18,21 +18,22 @@ use super::limits::TransportLimits;
 use crate::env::{Connection, Endpoints, Environment, Listener};
 use crate::security::NodeTls;
 
-/// Stream errors after which a connection is closed. h2 counts them over the connection's whole life. This is the default of
-/// hyper, which tonic would switch off.
+/// The number of stream errors after which a connection is closed. h2 counts them over the connection's
+/// lifetime. The value is hyper's default, which tonic would otherwise disable.
 const STREAM_ERRORS_MAX: usize = 1_024;
 
-/// Why serving ended early.
+/// The gRPC server failed and stopped serving.
 #[derive(Debug, thiserror::Error)]
 #[error("the gRPC server failed: {0}")]
 pub struct TransportError(#[from] tonic::transport::Error);
 
-/// A listener that one server takes over from another: connections wait for the next one meanwhile.
+/// A listener that several servers use in turn. Between two servers, new connections wait in the listen
+/// backlog.
 #[derive(Clone)]
 pub struct SharedListener(Arc<Mutex<Box<dyn Listener>>>);
 
 impl SharedListener {
-    /// Shares a listener.
+    /// Wraps `listener` so that it can be cloned and passed from one server to the next.
     #[must_use]
     pub fn new(listener: Box<dyn Listener>) -> Self {
         Self(Arc::new(Mutex::new(listener)))
@@ -50,8 +51,10 @@ impl Listener for SharedListener {
     }
 }
 
-/// Serves as long as some work takes; what is under way then may finish by itself. After that the connections are closed,
-/// because no [`Admission`] has checked them.
+/// Serves `routes` until `work` completes, and returns the result of `work`.
+///
+/// In-flight requests may then finish in the background. After that, their connections are closed, because no
+/// [`Admission`] policy has checked them.
 pub async fn serve_while<T>(
     listener: &SharedListener,
     tls: NodeTls,
@@ -65,15 +68,16 @@ pub async fn serve_while<T>(
     tokio::select! {
         biased;
         done = &mut work => done,
-        // It cannot go on, and what is to be served later will say why.
+        // If the server fails, still finish the work. The next server on this listener will report the error.
         _ = &mut served => work.await,
     }
 }
 
-/// Serves until `shutdown` completes, then lets what is under way finish.
+/// Serves `routes` to every authenticated caller until `shutdown` completes, and then lets in-flight requests
+/// finish.
 ///
 /// # Errors
-/// If the server cannot go on.
+/// Returns an error if the gRPC server fails.
 pub async fn serve(
     listener: Box<dyn Listener>,
     tls: NodeTls,
@@ -85,10 +89,11 @@ pub async fn serve(
     serve_members(listener, tls, routes, limits, env, Arc::new(Everybody), shutdown).await
 }
 
-/// As [`serve`], but not for nodes that were removed.
+/// Serves `routes` like [`serve`], but applies the `admission` policy, which rejects removed nodes and
+/// unauthorized clients.
 ///
 /// # Errors
-/// As [`serve`].
+/// Returns an error if the gRPC server fails.
 pub async fn serve_members(
     listener: Box<dyn Listener>,
     tls: NodeTls,

@@ -1,6 +1,7 @@
-//! A connection limit for peers that have not authenticated.
+//! Limits the number of connections from peers that have not authenticated yet.
 //!
-//! Rejecting new connections would let idle sockets lock everyone else out. Here the longest idle holder gives way.
+//! Rejecting new connections at the limit would let idle sockets lock everyone else out. Instead, a new
+//! connection evicts the one that has been idle the longest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,22 +11,25 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
-/// How long a newcomer waits before it evicts. When many real clients connect at once, some finish in this time.
+/// How long a new connection waits for a free slot before it evicts another. If many legitimate clients
+/// connect concurrently, some of them finish within this time.
 const EVICTION_DELAY: Duration = Duration::from_millis(2);
 
+/// A fixed number of connection slots, with least-recently-used eviction.
 pub struct EvictingSlots {
     capacity: usize,
-    /// By the number of their last activity.
+    /// The eviction token of each occupied slot, keyed by the sequence number of its last activity. The first
+    /// entry has been idle the longest.
     holders: Mutex<BTreeMap<u64, CancellationToken>>,
     activities: AtomicU64,
 }
 
-/// Occupied until it is dropped or evicted.
+/// A guard that occupies one connection slot until it is dropped or evicted.
 pub struct Slot {
     slots: Arc<EvictingSlots>,
-    /// Changes only under the lock of the holders.
+    /// The slot's key in `EvictingSlots::holders`. It changes only while that map is locked.
     activity: AtomicU64,
-    /// The holder must close its connection when this is cancelled.
+    /// Canceled when the slot is evicted. The holder must then close its connection.
     pub evicted: CancellationToken,
 }
 
@@ -34,6 +38,8 @@ impl EvictingSlots {
         Arc::new(Self { capacity, holders: Mutex::default(), activities: AtomicU64::new(0) })
     }
 
+    /// Occupies a slot. If all slots are still taken after a short wait, evicts the least recently active
+    /// holder.
     pub async fn acquire(self: &Arc<Self>) -> Slot {
         if self.holders.lock().len() >= self.capacity {
             tokio::time::sleep(EVICTION_DELAY).await;
@@ -52,10 +58,11 @@ impl EvictingSlots {
 }
 
 impl Slot {
-    /// Makes this holder the last to be evicted.
+    /// Marks this slot as the most recently active, so that it is evicted last.
     pub fn touch(&self) {
         let mut holders = self.slots.holders.lock();
         let activity = self.slots.activities.fetch_add(1, Ordering::Relaxed);
+        // An evicted slot is no longer in the map, and must not be inserted again.
         if let Some(evicted) = holders.remove(&self.activity.swap(activity, Ordering::Relaxed)) {
             holders.insert(activity, evicted);
         }

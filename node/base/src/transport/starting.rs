@@ -1,4 +1,4 @@
-//! What a node answers while it starts: other nodes are heard, clients are told to go elsewhere.
+//! The gRPC routes during startup, when a node serves other nodes but rejects clients as not ready.
 
 use std::convert::Infallible;
 use std::future::ready;
@@ -12,8 +12,8 @@ use super::refusal::refuse;
 use crate::env::Spawn;
 use crate::status::{Failure, Reason};
 
-/// The services of a node that does not belong to its cluster yet, or not again: those for `nodes`, and a refusal of
-/// every other call.
+/// Returns the routes for a node that has not yet joined or rejoined its cluster. They serve `node_routes`,
+/// and reject every other request as not ready.
 #[must_use]
 pub fn while_starting(nodes: Routes, spawn: Arc<dyn Spawn>) -> Routes {
     let not_yet = tower::service_fn(move |request: Request<_>| {

@@ -1,4 +1,4 @@
-//! Converts between the messages of the interface and the node's own types.
+//! Converts between protobuf messages and the node's internal types.
 
 mod options;
 mod read;

@@ -1,4 +1,4 @@
-//! How a call is to be made, as it comes over the wire.
+//! Decodes and validates the read and write options of a request.
 
 use sojourn_base::status::{Failure, Reason};
 use sojourn_proto::session::v1 as pb;
@@ -6,13 +6,13 @@ use sojourn_replication::Consistency;
 use sojourn_service::coordinator::{self, ReadOptions, ReceiptWait, WriteOptions};
 use sojourn_storage::engine::Durability;
 
-/// Attributes that a read may name.
+/// The maximum number of attribute names that a read may select.
 const READ_ATTRIBUTES_MAX: usize = 64;
 
-/// The options of a write.
+/// Decodes the options of a write request.
 ///
 /// # Errors
-/// A level has a number that is not known.
+/// Fails if the consistency or durability level is unknown.
 pub(crate) fn write_options(message: Option<pb::WriteOptions>) -> Result<WriteOptions, Failure> {
     let pb::WriteOptions { consistency, durability, idempotency_key, causal_token } =
         message.unwrap_or_default();
@@ -24,10 +24,11 @@ pub(crate) fn write_options(message: Option<pb::WriteOptions>) -> Result<WriteOp
     })
 }
 
-/// The options of a read.
+/// Decodes the options of a read request.
 ///
 /// # Errors
-/// The level has a number that is not known, or is for writes alone; or too many attributes are named.
+/// Fails if the consistency level is unknown or applies only to writes, or if too many attributes are
+/// selected.
 pub(crate) fn read_options(message: Option<pb::ReadOptions>) -> Result<ReadOptions, Failure> {
     let message = message.unwrap_or_default();
     if message.attributes.len() > READ_ATTRIBUTES_MAX {
@@ -52,13 +53,15 @@ pub(crate) fn receipt_wait(message: Option<pb::ReceiptWait>) -> ReceiptWait {
     ReceiptWait { all, regions }
 }
 
-/// The level of a write; none if the caller leaves it to the policy.
+/// Decodes a write's consistency level. Returns `None` if it is unspecified, so that the namespace's policy
+/// applies.
 fn write_consistency(number: i32) -> Result<Option<Consistency>, Failure> {
     level(number, coordinator::consistency)
         .ok_or_else(|| unknown(Reason::UnknownConsistency, "consistency", number, "0 to 4"))
 }
 
-/// The level of a read; none if the caller leaves it to the policy.
+/// Decodes a read's consistency level. Returns `None` if it is unspecified, so that the namespace's policy
+/// applies.
 pub(crate) fn read_consistency(number: i32) -> Result<Option<Consistency>, Failure> {
     let level = write_consistency(number)?;
     if level != Some(Consistency::EachQuorum) {
@@ -70,13 +73,15 @@ pub(crate) fn read_consistency(number: i32) -> Result<Option<Consistency>, Failu
     Err(failure.with("field", "options.consistency").with("allowed", allowed))
 }
 
-/// Whether a write must be on disk before the answer; none if the caller leaves it to the policy.
+/// Decodes a write's durability level. Returns `None` if it is unspecified, so that the namespace's policy
+/// applies.
 fn durability_level(number: i32) -> Result<Option<Durability>, Failure> {
     level(number, coordinator::durability)
         .ok_or_else(|| unknown(Reason::UnknownDurability, "durability", number, "0 to 2"))
 }
 
-/// None: not known; `Some(None)`: the caller names none.
+/// Decodes a protobuf enum value with `lookup`. Returns `Some(None)` for 0 (unspecified), and `None` for an
+/// unknown value.
 fn level<T>(number: i32, known: impl Fn(u64) -> Option<T>) -> Option<Option<T>> {
     if number == 0 { Some(None) } else { u64::try_from(number).ok().and_then(known).map(Some) }
 }

@@ -1,4 +1,4 @@
-//! A live session, and what goes with it, as messages.
+//! Encodes sessions, read results and receipts as protobuf messages.
 
 use bytes::Bytes;
 use sojourn_model::session::{AuthBlock, Key, Value, ValueKind};
@@ -6,12 +6,12 @@ use sojourn_proto::session::v1 as pb;
 use sojourn_replication::RegionCoverage;
 use sojourn_service::coordinator::{LiveSession, ReadAnswer, Receipt, RegionStaleness};
 
-/// What a caller is shown of a live session under a key.
+/// Encodes a live session, and sets its `feed_key` to `key`.
 pub(crate) fn shown(live: LiveSession, key: &Key) -> pb::Session {
     pb::Session { feed_key: Bytes::copy_from_slice(&key.0), ..session(live) }
 }
 
-/// What there is to see of a live session.
+/// Encodes a live session, leaving its `feed_key` empty.
 pub(crate) fn session(session: LiveSession) -> pb::Session {
     let attributes = session.attributes.into_iter().map(|(name, held)| (name, value(held)));
     let sets = session.sets.into_iter().map(|(name, members)| (name, pb::SetMembers { members }));
@@ -31,7 +31,7 @@ pub(crate) fn session(session: LiveSession) -> pb::Session {
     }
 }
 
-/// The answer to a read, by the node `replica_id`.
+/// Encodes the response to a read that the node `replica_id` has served.
 pub(crate) fn read_answer(answer: ReadAnswer, key: &Key, replica_id: u32) -> pb::GetResponse {
     pb::GetResponse {
         session: Some(shown(answer.session, key)),
@@ -70,9 +70,11 @@ pub(crate) fn value(value: Value) -> pb::Value {
     pb::Value { kind: Some(kind) }
 }
 
-/// Texts were checked when they were written.
+/// Converts a stored text value to a `String`. Text is validated when it is written, so any invalid UTF-8 is
+/// replaced instead of causing an error.
 fn text(bytes: &Bytes) -> String {
-    // The strict check takes a word at a time, the lossy one a byte.
+    // Try the strict conversion first because it is faster: it checks a word at a time, and the lossy one
+    // checks each byte.
     std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), str::to_owned)
 }
 

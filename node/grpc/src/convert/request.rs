@@ -15,14 +15,15 @@ use sojourn_service::service::{BatchRead, Malformed, Origin, Request};
 use super::write::{changes, expectations};
 use super::{read_options, receipt_wait, write_options};
 
-/// A request in the service's types.
+/// A gRPC request that has been converted to the request service's types.
 #[allow(clippy::large_enum_variant, reason = "it is matched at once, and a box would cost an allocation")]
 pub(crate) enum Decoded {
     Session(Request),
     Batch(BatchRead),
 }
 
-/// A request's method, and its namespace, which moves out of the message for the permit to borrow.
+/// Returns a request's method and namespace. The namespace is moved out of the message, so that the permit
+/// can borrow it while the message is consumed.
 pub(crate) fn take_scope(call: &mut Call) -> (Method, String) {
     let (method, namespace) = match call {
         Call::Get(request) => (read_method(request), &mut request.namespace),
@@ -71,15 +72,20 @@ pub(crate) fn request(call: Call, origin: Origin) -> Decoded {
             (Method::Receipt, session_id, None, Ok(Operation::Receipt(query)))
         }
     };
+    // A malformed request is passed on instead of failing here, so that the service still limits, audits and
+    // counts it.
     let operation = operation.map_err(|failure| Malformed { method, failure, login });
     Decoded::Session(Request { origin, session_id, operation })
 }
 
-/// A read that touches writes, so it needs the grant of a touch.
+/// Returns the method under which a read is authorized. A read that also touches the session is a write, so
+/// it needs the same grant as `Touch`.
 fn read_method(get: &pb::GetRequest) -> Method {
     if get.options.as_ref().is_some_and(|options| options.touch) { Method::Touch } else { Method::Get }
 }
 
+/// Returns `Some(true)` if the changes log a principal in, `Some(false)` if they log it out, and `None` if
+/// they leave the login unchanged.
 fn login(changes: Option<&pb::Changes>) -> Option<bool> {
     Some(!changes?.set_auth.as_ref()?.principal.is_empty())
 }
@@ -114,7 +120,7 @@ fn update(message: pb::UpdateRequest) -> Result<Operation, Failure> {
 fn rotate(message: pb::RotateRequest) -> Result<Operation, Failure> {
     Ok(Operation::Rotate(RotateSession {
         options: write_options(message.options)?,
-        // The service derives it at the node that stores the session.
+        // A placeholder: the service derives the new ID on the node that stores the session.
         new_id: SecretHash::FIRST,
         grace_ms: message.grace_ms.map(u64::from),
         changes: changes(&message.changes.unwrap_or_default())?,

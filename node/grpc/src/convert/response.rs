@@ -19,7 +19,8 @@ pub(crate) fn reply(response: Response) -> Reply {
     reply_with(response, |answer| Reply::Get(read_answer(answer, &key, replica_id)), |reply| reply)
 }
 
-/// Passes a read to `on_read` as it is, and any other response to `on_reply` as a message.
+/// Passes a read result to `on_read` without encoding it. Any other response is encoded and passed to
+/// `on_reply`.
 pub(crate) fn reply_with<R, T>(
     Response { outcome, key, replica_id, session_id }: Response<R>,
     on_read: impl FnOnce(R) -> T,
@@ -59,9 +60,9 @@ pub(crate) fn reply_with<R, T>(
     })
 }
 
-/// The results of a batch. Those that do not fit into one message are replaced by errors.
+/// Encodes the results of a `BatchGet`. Results that do not fit into one message are replaced by errors.
 pub(crate) fn batch_reply(results: Vec<Result<Response, Failure>>, bytes_max: usize) -> Reply {
-    // The other half is for the errors.
+    // Reserve half of the message for the errors that replace results which do not fit.
     let mut room = bytes_max / 2;
     let results = results.into_iter().map(|result| {
         let outcome = match result.map_or_else(error, reply) {

@@ -1,4 +1,5 @@
-//! A forwarded request passes through the service's types twice. Nothing may be lost on the way.
+//! Tests that forwarding preserves every field. A forwarded request and its response are converted to the
+//! service's types and back again.
 
 use bytes::Bytes;
 use sojourn_proto::session::v1 as pb;

@@ -1,4 +1,5 @@
-//! Message → changes of a session, checked for sense. Sizes are checked by the engine.
+//! Decodes the session changes in a request, and rejects malformed or contradictory ones. The engine checks
+//! the size limits.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,13 +12,13 @@ use sojourn_model::session::{AuthBlock, Name, Value, ValueKind, VersionVector};
 use sojourn_proto::session::v1 as pb;
 use sojourn_service::coordinator::SessionChanges;
 
-/// Expectations of one update.
+/// The maximum number of preconditions (`expected_here`) in one update.
 const EXPECTATIONS_MAX: usize = 64;
 
-/// The changes of a request.
+/// Decodes and validates the session changes in a request.
 ///
 /// # Errors
-/// Names the field that is malformed or contradicts another.
+/// Fails if a field is malformed or contradicts another field. The error names the field.
 pub(crate) fn changes(message: &pb::Changes) -> Result<SessionChanges, Failure> {
     if let Some(twice) =
         message.remove_attributes.iter().find(|name| message.set_attributes.contains_key(*name))
@@ -39,10 +40,10 @@ fn name(field: &str, name: &str) -> Result<Name, Failure> {
     if name.is_empty() { Err(Failure::field(field, "a non-empty name")) } else { Ok(Arc::from(name)) }
 }
 
-/// What must hold for an update to be made.
+/// Decodes the preconditions of a conditional update.
 ///
 /// # Errors
-/// Names the field that is malformed, or too long.
+/// Fails if there are too many preconditions, if a name is repeated, or if a precondition is malformed.
 pub(crate) fn expectations(messages: &[pb::Expectation]) -> Result<Vec<Expectation>, Failure> {
     const FIELD: &str = "expected_here";
     if messages.len() > EXPECTATIONS_MAX {
@@ -72,8 +73,8 @@ fn value(field: &str, key: &str, value: &pb::Value) -> Result<Value, Failure> {
         Some(pb::value::Kind::Data(bytes)) => Value { kind: ValueKind::Data, bytes: bytes.clone() },
         Some(pb::value::Kind::Text(text)) => Value { kind: ValueKind::Text, bytes: copied(text) },
         Some(pb::value::Kind::Json(json)) => {
-            // By the grammar of RFC 8259 alone: what a parser makes of long numbers, half surrogate
-            // pairs and deep nesting is the reader's concern, and stored documents have them.
+            // Check only the RFC 8259 grammar. Stored documents contain long numbers, unpaired surrogates and
+            // deep nesting, and interpreting those is up to the reader.
             if serde_json::from_str::<IgnoredAny>(json).is_err() {
                 return Err(Failure::field(field, "valid JSON in every json value").with("name", key));
             }

@@ -1,4 +1,4 @@
-//! Principals and policies as messages.
+//! The gRPC interface for principals' session lists, global logouts and namespace policies.
 
 mod policies;
 mod principals;

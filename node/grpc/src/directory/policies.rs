@@ -1,4 +1,4 @@
-//! The policies of namespaces.
+//! Handles the requests for namespace policies and namespace logouts.
 
 use sojourn_model::directory::Policy;
 use sojourn_model::session::Key;
@@ -9,10 +9,10 @@ use crate::convert;
 use crate::handler::Handler;
 use crate::status::Failure;
 
-/// Policies of a page, if the caller does not say.
+/// The page size of `ListPolicies` if the request does not set one.
 const POLICIES_DEFAULT: u32 = 100;
 
-/// Most policies of a page.
+/// The maximum page size of `ListPolicies`.
 const POLICIES_MAX: u32 = 1_000;
 
 impl Handler {
@@ -78,6 +78,7 @@ fn read_token(token: &[u8]) -> Result<Option<Key>, Failure> {
         .map_err(|_| Failure::field("page_token", "empty, or the next_page_token from a previous response"))
 }
 
+/// Builds a policy from `preset`, and applies the fields that are set in `overrides`.
 fn policy(preset: &str, over: pb::Policy) -> Result<Policy, Failure> {
     let mut policy = match preset {
         "" => Policy::default(),
@@ -126,7 +127,8 @@ fn message(policy: &Policy) -> pb::Policy {
     }
 }
 
-/// A negative number is no level, which the check of the settings says.
+/// Converts a protobuf enum value to a policy setting. A negative value becomes 0, which policy validation
+/// rejects.
 fn level(number: i32) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }

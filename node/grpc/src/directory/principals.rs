@@ -1,4 +1,4 @@
-//! A principal's sessions: list them, end one, end all.
+//! Handles the requests that list and revoke a principal's sessions.
 
 use bytes::Bytes;
 use sojourn_model::session::Key;
@@ -65,7 +65,8 @@ impl Handler {
         Ok(pb::ReceiptResponse { receipt: Some(convert::receipt(receipt)) })
     }
 
-    /// A live session of the principal, which the call is to spare.
+    /// Returns the key of the session that a global logout should keep. Fails unless `id` belongs to a live
+    /// session of the principal.
     async fn own_session(
         &self,
         permit: &Permit<'_>,

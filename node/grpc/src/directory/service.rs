@@ -1,4 +1,4 @@
-//! `sojourn.directory.v1.DirectoryService`.
+//! Implements `sojourn.directory.v1.DirectoryService`.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::super::timeout;
 use crate::access::{RequiresGrant, Seen};
 use crate::status::Failure;
 
-/// The service.
+/// The implementation of the gRPC `DirectoryService`.
 pub(crate) struct Directory {
     handler: Arc<Handler>,
 }
@@ -22,7 +22,8 @@ impl Directory {
     }
 }
 
-/// Methods differ only in their types.
+/// Implements `DirectoryService`. Every method obtains a permit, runs its handler, and filters the response
+/// by the caller's grants.
 macro_rules! unary {
     ($($method:ident: $request:ident -> $response:ident by $handler:ident $(with $permit:ident)?;)*) => {
         #[tonic::async_trait]

@@ -1,4 +1,4 @@
-//! Hands out the records of one partition.
+//! Streams the records of one partition for an export.
 
 use std::sync::Arc;
 
@@ -13,16 +13,17 @@ use super::super::status::{Failure, Reason};
 use super::tag::Tagger;
 use super::tombstone::tombstone;
 
-/// States of a chunk, in bytes; one state may be more.
+/// The target size of the record states in a chunk, in bytes. The last record may exceed it.
 const CHUNK_BYTES: usize = 512 * 1024;
 
-/// Records of a chunk.
+/// The maximum number of records in a chunk.
 const CHUNK_RECORDS: usize = 1_024;
 
-/// Records read at a time.
+/// The number of records that are read from the engine in one batch.
 const SCAN_RECORDS: usize = 64;
 
-/// One export of one partition. It reads on only when the caller has room for more.
+/// An export of one namespace from one partition. It reads records only when the client is ready for the next
+/// chunk.
 pub(super) struct Giver {
     handler: Arc<Handler>,
     tagger: Arc<Tagger>,
@@ -35,14 +36,15 @@ pub(super) struct Giver {
     _permit: OwnedSemaphorePermit,
 }
 
-/// A partition, or the global one.
+/// Validates a partition number from a request. The global partition is allowed.
 pub(super) fn partition(handler: &Handler, number: u32) -> Result<Partition, Failure> {
     let partition = u16::try_from(number).ok().filter(|_| number <= handler.coordinator.partition_count);
     let allowed = || Failure::field("partition", &format!("0 to {}", handler.coordinator.partition_count));
     partition.map(Partition).ok_or_else(allowed)
 }
 
-/// The key that a caller has come to; none: it begins.
+/// Decodes the key after which a scan resumes. Returns `None` for an empty key, which starts from the
+/// beginning.
 pub(super) fn after(key: &[u8]) -> Result<Option<Key>, Failure> {
     if key.is_empty() {
         return Ok(None);
@@ -76,7 +78,7 @@ impl Giver {
         })
     }
 
-    /// The next records; none at the end.
+    /// Returns the next chunk of records, or `None` after the last chunk.
     pub(super) async fn next(&mut self) -> Result<Option<pb::ExportChunk>, Failure> {
         if self.is_over {
             return Ok(None);
@@ -88,7 +90,8 @@ impl Giver {
         };
         let mut bytes = 0;
         while bytes < CHUNK_BYTES && chunk.records.len() + SCAN_RECORDS <= CHUNK_RECORDS && !self.is_over {
-            // What others would not be served is not handed out either.
+            // Do not export data that this node would not serve to a read. Check before every batch, because
+            // an export can run for a long time.
             self.handler.coordinator.refuse_if_unready()?;
             self.handler.coordinator.require_current().await?;
             self.handler.holds(self.partition)?;
@@ -100,6 +103,8 @@ impl Giver {
                 self.add(&mut chunk, key, &state).await?;
                 bytes = chunk.records.iter().map(|record| record.state.len()).sum();
                 if bytes >= CHUNK_BYTES {
+                    // The chunk filled up within this batch, so records may remain even if the batch was the
+                    // last one.
                     self.is_over = false;
                     break;
                 }
@@ -110,6 +115,8 @@ impl Giver {
         Ok(Some(chunk))
     }
 
+    /// Adds a record to `chunk` if it belongs to the namespace. A session that is no longer valid is skipped,
+    /// or exported as a tombstone if the request asked for tombstones.
     async fn add(&self, chunk: &mut pb::ExportChunk, key: Key, state: &Bytes) -> Result<(), Failure> {
         let view = SessionView::open(state, &self.handler.coordinator.decode_limits)?;
         if view.namespace() != self.namespace {
@@ -142,7 +149,7 @@ impl Giver {
 }
 
 impl Handler {
-    /// Refuses what concerns a partition that this node does not hold.
+    /// Fails with `PARTITION_MOVED` unless this node is a replica of `partition`.
     pub(crate) fn holds(&self, partition: Partition) -> Result<(), Failure> {
         if self.coordinator.router.is_here(partition) {
             return Ok(());

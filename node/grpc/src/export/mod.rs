@@ -1,4 +1,4 @@
-//! `sojourn.export.v1.ExportService`: copies of a namespace.
+//! Implements `sojourn.export.v1.ExportService`, which exports and imports a namespace's records.
 
 mod give;
 mod tag;
@@ -25,10 +25,11 @@ use super::stalled::unless_stalled;
 use super::status::{Failure, Reason};
 use super::timeout;
 
-/// Exports and imports under way at a node: they are rare, and each holds some memory.
+/// The maximum number of concurrent exports and imports on a node. The limit is low because they are rare and
+/// each one buffers records in memory.
 const TRANSFERS_MAX: usize = 8;
 
-/// The service.
+/// The implementation of the gRPC `ExportService`.
 pub(super) struct Exports {
     handler: Arc<Handler>,
     tagger: Arc<Tagger>,
@@ -37,7 +38,7 @@ pub(super) struct Exports {
 }
 
 impl Exports {
-    /// Streams end when `stopping` is cancelled.
+    /// Creates the service. Export streams end when `stopping` is canceled.
     #[must_use]
     pub(super) fn new(handler: Arc<Handler>, stopping: CancellationToken) -> Self {
         let tagger = Arc::new(Tagger::new(&handler.key_secret));

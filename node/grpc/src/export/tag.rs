@@ -1,4 +1,4 @@
-//! What shows that a record is one that a node has handed out.
+//! Authentication tags, which prove that an imported record was exported by a node with the same cluster key.
 
 use sojourn_membership::Membership;
 use sojourn_model::session::{Key, ReplicaId};
@@ -7,18 +7,20 @@ const TAG_CONTEXT: &str = "sojourn 2026-11 export tag v1";
 const FINGERPRINT_CONTEXT: &str = "sojourn 2026-11 session secret fingerprint v1";
 const LINEAGE_CONTEXT: &str = "sojourn 2026-11 cluster lineage v1";
 
-/// Names a cluster as it was founded: one that is founded anew is another one, whatever its id.
-/// None until the membership is known.
+/// Returns the cluster's lineage, an identifier that changes when the cluster is bootstrapped again, even
+/// with the same cluster ID. Returns `None` until the membership is known.
 pub(super) fn lineage(membership: &Membership) -> Option<[u8; 16]> {
+    // Replica 1 is the bootstrap node. Its store ID distinguishes one bootstrap from another.
     let founder = membership.nodes.get(&ReplicaId(1))?;
     let mut hasher = blake3::Hasher::new_derive_key(LINEAGE_CONTEXT);
     hasher.update(membership.cluster_id.as_bytes()).update(&[0]).update(founder.store_id.as_bytes());
     Some(half(hasher.finalize().as_bytes()))
 }
 
-/// What a cluster's secret for keys and tags amounts to here.
+/// Computes the authentication tags of exported records, with a secret that is derived from the cluster key.
 pub(super) struct Tagger {
     secret: [u8; 32],
+    /// Identifies the cluster key, so that an import can detect an export that was made with a different key.
     pub(super) fingerprint: [u8; 16],
 }
 
@@ -30,8 +32,8 @@ impl Tagger {
         }
     }
 
-    /// The tag of a record. Nobody without the secret can make one, so no client can
-    /// bring states with dots that were never made.
+    /// Computes a record's authentication tag. A tag cannot be forged without the secret, so a client cannot
+    /// import states that contain made-up dots.
     pub(super) fn tag(&self, lineage: &[u8; 16], key: &Key, state: &[u8]) -> blake3::Hash {
         let mut hasher = blake3::Hasher::new_keyed(&self.secret);
         hasher.update(lineage).update(&key.0).update(state);

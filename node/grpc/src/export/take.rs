@@ -1,4 +1,4 @@
-//! Takes records in: each one is a write like any other.
+//! Imports exported records. Each record is merged as an ordinary replicated write.
 
 use sojourn_model::command::Command;
 use sojourn_model::session::{Key, SecretHash, Session};
@@ -9,10 +9,10 @@ use super::super::handler::Handler;
 use super::super::status::{Failure, Reason};
 use super::tag::Tagger;
 
-/// Most records of one call.
+/// The maximum number of records in one import request.
 const RECORDS_MAX: usize = 1_024;
 
-/// Where the records come from, and where they come to.
+/// The lineages of the exporting and the importing cluster.
 struct Way {
     from: [u8; 16],
     to: [u8; 16],
@@ -45,7 +45,7 @@ impl Handler {
         for record in &request.records {
             self.take_one(tagger, &way, &request.namespace, record, deadline, &mut taken).await?;
         }
-        // So that a caller may forget them.
+        // Sync before responding, so that the client can safely discard the records.
         self.coordinator.engine.synced().await?;
         self.coordinator.counters.add_imported(taken.merged);
         Ok(taken)
@@ -83,14 +83,16 @@ impl Handler {
                 Reason::SessionNotFound => taken.expired += 1,
                 Reason::SessionExists => taken.conflicting += 1,
                 Reason::InvalidField | Reason::LimitExceeded => taken.refused += 1,
-                // Nothing is the matter with the record: the caller tries all of it again.
+                // The failure is not caused by this record. Fail the request, so that the client retries the
+                // whole batch.
                 _ => return Err(failure),
             },
         }
         Ok(())
     }
 
-    /// A merged record is of no use if its principal or its namespace has ended it.
+    /// Counts a merged record in the import response. The record counts as ended if a global logout or a
+    /// namespace logout applies to it.
     async fn count_merged(
         &self,
         key: Key,
@@ -114,7 +116,10 @@ impl Handler {
         Ok(())
     }
 
-    /// A record that a node has handed out, under the names that its writers have here.
+    /// Verifies a record's tag and namespace, and decodes it. Returns `None` if the record is invalid.
+    ///
+    /// If the record comes from another cluster, its origins are remapped so that they cannot collide with
+    /// this cluster's.
     fn sound(
         &self,
         tagger: &Tagger,
@@ -124,7 +129,7 @@ impl Handler {
     ) -> Option<(Key, Session)> {
         let key = Key(<[u8; 16]>::try_from(&record.key[..]).ok()?);
         let tag = <[u8; 32]>::try_from(&record.tag[..]).ok()?;
-        // A comparison of hashes takes the same time for all of them.
+        // `blake3::Hash` compares in constant time, so this does not leak the expected tag.
         if tagger.tag(&way.from, &key, &record.state) != tag {
             return None;
         }

@@ -1,9 +1,12 @@
-//! Cursors of the change feed: how far a reader has come in one partition.
+//! Encodes and decodes change feed cursors, which record a client's position in one partition.
 //!
-//! A cursor is `version (1 byte), expiry frontier (milliseconds as a varint, key as 16
-//! bytes), then what was told as a causal token`. The key is that of the last session
-//! told as expired: it is of no use as an ID. Version 2 has the floors of retired origins
-//! before the token, as a length and a second token.
+//! A cursor contains, in order:
+//!
+//! - The format version (1 byte).
+//! - The expiry frontier: a time in milliseconds (varint), and the key of the last session that was reported
+//!   as expired (16 bytes). The key cannot be used as a session ID.
+//! - In version 2 only, the floors of retired origins, as a length-prefixed causal token.
+//! - The version vector of the delivered writes, as a causal token.
 
 use bytes::Bytes;
 use sojourn_model::feed::{Frontier, Progress};
@@ -17,23 +20,26 @@ use crate::status::{Failure, Reason};
 const VERSION: u8 = 1;
 const WITH_RETIRED: u8 = 2;
 
-/// Longest cursor that is read, in bytes; one of 1 000 origins takes about 8 000.
+/// The maximum size of a cursor that is accepted. A cursor with 1,000 origins takes about 8,000 bytes.
 const CURSOR_BYTES_MAX: usize = 16 * 1024;
 
-/// A place in the feed of one partition.
+/// A client's position in the change feed of one partition.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Cursor {
+    /// The writes that have been delivered.
     pub(super) progress: Progress,
+    /// The point up to which expiries have been delivered.
     pub(super) expired: Frontier,
 }
 
 impl Cursor {
-    /// For a message.
+    /// Encodes a feed position as a protobuf cursor.
     pub(super) fn encode(
         partition: Partition,
         progress: &Progress,
         expired: Frontier,
     ) -> pb::PartitionCursor {
+        // Version 2 is needed only when there are retired origins to encode.
         let has_retired = !progress.retired().is_empty();
         let mut cursor = vec![if has_retired { WITH_RETIRED } else { VERSION }];
         put(&mut cursor, expired.ms);
@@ -47,10 +53,10 @@ impl Cursor {
         pb::PartitionCursor { partition: partition.0.into(), cursor: Bytes::from(cursor) }
     }
 
-    /// From a request.
+    /// Decodes a cursor that a client has sent.
     ///
     /// # Errors
-    /// [`Reason::MalformedCursor`] if it was not made by `encode` for this partition.
+    /// Fails with [`Reason::MalformedCursor`] unless `encode` produced the cursor for this partition.
     pub(super) fn decode(partition: Partition, cursor: &[u8]) -> Result<Self, Failure> {
         read(partition, cursor).ok_or_else(|| {
             let message =

@@ -1,4 +1,4 @@
-//! Looking for sessions that have expired.
+//! Scans for expired sessions. Expiries are not in the log, so the change feed must find them by time.
 
 use std::collections::BTreeSet;
 
@@ -9,19 +9,19 @@ use sojourn_storage::engine::EngineError;
 
 use crate::handler::Handler;
 
-/// Records read in one go.
+/// The number of records that are read from the engine in one batch.
 const SCAN_ITEMS: usize = 256;
 
-/// Expiries told after one look; what is beyond waits for the next one.
+/// The maximum number of expiries that one scan returns. The rest are left for the next scan.
 const DUE_MAX: usize = 16_384;
 
-/// What a look at one partition found.
+/// The result of scanning one partition for expired sessions.
 pub(super) struct Found {
-    /// What expired since the last look, in order.
+    /// The sessions that have expired since the previous scan, ordered by expiry time.
     pub(super) due: BTreeSet<Frontier>,
-    /// How far the look came.
+    /// The point up to which the scan has found all expiries.
     pub(super) until: Frontier,
-    /// When to look next at the earliest, in milliseconds since the Unix epoch.
+    /// The earliest time at which another scan can find an expiry, in milliseconds since the Unix epoch.
     pub(super) next_ms: u64,
 }
 
@@ -39,6 +39,8 @@ impl Found {
             }
             Due::Never => return,
         };
+        // Keep only the earliest expiries. Moving the frontier back and resetting the next expiry time makes
+        // the next scan find the rest.
         if self.due.len() > DUE_MAX {
             self.due.pop_last();
             self.until = self.due.last().copied().unwrap_or(self.until);
@@ -48,13 +50,15 @@ impl Found {
 }
 
 impl Handler {
-    /// What has expired by the clock of all nodes; none while that is not known.
+    /// Returns the point up to which sessions have expired on every node's clock, allowing for the maximum
+    /// clock skew. Returns `None` while this node's clock cannot be trusted.
     pub(super) fn expired_until(&self) -> Option<Frontier> {
         let now_ms = self.coordinator.engine.trusted_wall_ms().ok()?;
         Some(Frontier::end_of(now_ms.saturating_sub(self.coordinator.engine.config().clock_offset_max_ms)))
     }
 
-    /// Looks at all records of a namespace in a partition, or at that of one key.
+    /// Scans `partition` for the sessions in `namespace` that expired after `reported_until` and no later
+    /// than `until`. If `key` is set, only that session is checked.
     pub(super) async fn look_for_expired(
         &self,
         partition: Partition,
@@ -78,7 +82,8 @@ impl Handler {
             }
             None => self.each_record(partition, &mut judge).await?,
         }
-        // After the records, so that none is removed from there unseen.
+        // Check the removed sessions last. A record that is removed during the scan then appears in at least
+        // one of the two sources.
         for (removed, _) in self.coordinator.engine.removed(partition) {
             let state = self
                 .coordinator

@@ -1,7 +1,7 @@
-//! `sojourn.feed.v1.FeedService`: following sessions.
+//! Implements `sojourn.feed.v1.FeedService`, the change feed.
 //!
-//! A stream is pulled: it reads the log only when the caller has room for more, so a
-//! slow caller holds no memory here and goes on from the log, as far back as that reaches.
+//! A stream reads the log only when its client is ready for more events. A slow client therefore uses no
+//! buffer memory on the node, and catches up from the log for as long as the log retains its entries.
 
 mod cursor;
 mod expiries;
@@ -27,7 +27,7 @@ use super::keep_alive::keep_alive;
 use super::stalled::unless_stalled;
 use super::status::{Failure, Reason};
 
-/// The service.
+/// The implementation of the gRPC `FeedService`.
 pub(super) struct Feeds {
     handler: Arc<Handler>,
     stopping: CancellationToken,
@@ -35,7 +35,7 @@ pub(super) struct Feeds {
 }
 
 impl Feeds {
-    /// Streams end when `stopping` is cancelled.
+    /// Creates the service. Feed streams end when `stopping` is canceled.
     #[must_use]
     pub(super) fn new(handler: Arc<Handler>, stopping: CancellationToken) -> Self {
         let watches = Arc::new(Semaphore::new(handler.coordinator.config.feed_watches_max));

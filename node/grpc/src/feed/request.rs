@@ -1,4 +1,4 @@
-//! What a caller asked to follow, checked.
+//! Decodes and validates `Watch` requests.
 
 use std::collections::BTreeMap;
 
@@ -12,25 +12,26 @@ use crate::handler::Handler;
 
 use crate::status::{Failure, Reason};
 
-/// Which events are told, and how much of them.
+/// Selects the events that a feed stream delivers, and how much detail they contain.
 pub(super) struct Filter {
     pub(super) namespace: String,
-    /// Empty: all.
+    /// The principal whose sessions are watched. An empty string matches all principals.
     pub(super) principal: String,
+    /// The key of the only session to watch, or `None` to watch all sessions.
     pub(super) key: Option<Key>,
     pub(super) include_values: bool,
     pub(super) final_state: bool,
     pub(super) revocations_only: bool,
 }
 
-/// What to follow.
+/// A validated `Watch` request.
 pub(super) struct Watch {
     pub(super) filter: Filter,
-    /// With the place to go on from; none: from now on.
+    /// The partitions to watch, each with the cursor to resume from. `None` starts at the current position.
     pub(super) partitions: BTreeMap<Partition, Option<Cursor>>,
 }
 
-/// Checks a request.
+/// Validates a `Watch` request, and resolves the partitions that it covers.
 pub(super) async fn read(
     permit: &Permit<'_>,
     request: pb::WatchRequest,
@@ -46,6 +47,7 @@ pub(super) async fn read(
     };
     let mut partitions = asked(&request.partitions, handler)?;
     if let Some(target) = target {
+        // Watch the global partition too, because it contains the global logouts that can end this session.
         let own = [target.partition, Partition::global(handler.coordinator.partition_count)];
         partitions = own.map(|partition| (partition, None)).into();
     }
@@ -70,7 +72,7 @@ pub(super) async fn read(
     })
 }
 
-/// This node does not hold a partition.
+/// Builds the `PARTITION_MOVED` error for a partition that this node does not store.
 pub(super) fn moved(partition: Partition) -> Failure {
     let message = format!(
         "this node is not a replica of partition {}; use the cluster layout to find one",

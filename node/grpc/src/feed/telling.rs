@@ -1,4 +1,4 @@
-//! From what happened to the message that tells it.
+//! Builds change feed events from writes, expiries and logouts.
 
 use std::sync::Arc;
 
@@ -15,20 +15,21 @@ use super::request::Filter;
 use crate::convert;
 use crate::handler::Handler;
 
-/// What this node knows of a session beside the event.
+/// What this node knows about an event's session, beyond what the log entry contains.
 pub(super) struct Known {
-    /// Its record, whatever has become of it.
+    /// The session's current record, even if the session has ended.
     pub(super) state: Option<Bytes>,
-    /// How it was before it ended, if it has and that is remembered.
+    /// The session's last state before it ended, if it has ended and that state is still cached.
     pub(super) before: Option<Bytes>,
-    /// Whose it is or was; empty: nobody's; none: not known.
+    /// The session's principal. It is empty if the session has no login, and `None` if it is unknown.
     pub(super) principal: Option<String>,
 }
 
 impl Handler {
-    /// What is known of a session now.
+    /// Loads a session's record and principal. For a session that has ended, the principal comes from its
+    /// cached last state.
     pub(super) async fn known(&self, key: Key) -> Known {
-        // A record that cannot be read is as good as one that is not there: the event stands.
+        // Treat an unreadable record as missing, so that the event is still delivered.
         let state = self.coordinator.engine.read(key).await.ok().flatten().map(|record| record.state);
         let mut principal = state.as_ref().and_then(|state| self.principal_of(state));
         let mut before = None;
@@ -39,7 +40,8 @@ impl Handler {
         Known { state, before, principal }
     }
 
-    /// None if the state has ended, is partial or malformed.
+    /// Returns the principal in an encoded session, or an empty string if it has no login. Returns `None` if
+    /// the session has ended, is partial or is malformed.
     fn principal_of(&self, state: &Bytes) -> Option<String> {
         let view = SessionView::open(state, &self.coordinator.decode_limits).ok()?;
         if view.has_ended() || !view.is_complete() {
@@ -49,7 +51,7 @@ impl Handler {
         Some(login.map_or_else(String::new, |login| (*login.principal).to_owned()))
     }
 
-    /// A write as an event; none if the filter leaves it out.
+    /// Builds the event for a write to a session. Returns `None` if the filter excludes it.
     pub(super) fn tell(
         &self,
         filter: &Filter,
@@ -85,7 +87,7 @@ impl Handler {
         Some(event)
     }
 
-    /// An expiry as an event; none if the filter leaves it out.
+    /// Builds the event for an expired session. Returns `None` if the filter excludes it.
     pub(super) fn tell_expired(
         &self,
         filter: &Filter,
@@ -101,7 +103,8 @@ impl Handler {
         Some(event)
     }
 
-    /// What a write to a principal or a policy ends, as events; those that the filter leaves in.
+    /// Builds the logout and revocation events for a write to a principal or policy record, omitting those
+    /// that the filter excludes.
     pub(super) fn tell_ends(
         &self,
         filter: &Filter,
@@ -120,6 +123,7 @@ impl Handler {
             let ended = pb::Ended { reason: (**reason).to_owned(), final_state: None };
             event(Some(key), Event::Revoked(ended))
         };
+        // A stream that watches one session does not report a global logout that keeps that session.
         let goes_on = |kept: &Option<Key>| kept.is_some() && *kept == filter.key;
         let everywhere =
             ends.everywhere.iter().filter(|all| !goes_on(&all.kept)).map(|all| {
@@ -128,8 +132,8 @@ impl Handler {
         everywhere.chain(by_name.map(revoked)).flatten().collect()
     }
 
-    /// An event that says nothing yet, of one session or of none; none if it is of a
-    /// principal that the filter leaves out.
+    /// Builds an event with only its common fields set. `key` is `None` for an event that is not about one
+    /// session. Returns `None` if the filter excludes the principal.
     fn event(
         &self,
         filter: &Filter,
@@ -137,6 +141,8 @@ impl Handler {
         key: Option<&Key>,
         principal: Option<String>,
     ) -> Option<pb::WatchEvent> {
+        // An event whose principal is unknown passes the filter, because it might belong to the watched
+        // principal. It is marked `principal_unknown`.
         let is_other = principal.as_ref().is_some_and(|principal| *principal != filter.principal);
         if is_other && !filter.principal.is_empty() {
             return None;
@@ -167,6 +173,7 @@ impl Handler {
             return None;
         }
         let mut session = convert::session(LiveSession::read(view).ok()?);
+        // Never expose the CSRF secret in the change feed.
         if let Some(auth) = &mut session.auth {
             auth.csrf_secret = Bytes::new();
         }
@@ -213,7 +220,7 @@ fn message(changed: Changed, include_values: bool, now: Option<&Content<'_>>) ->
     }
 }
 
-/// Empty: none.
+/// Encodes an optional session key. `None` becomes empty bytes.
 fn bytes(key: Option<&Key>) -> Bytes {
     key.map_or_else(Bytes::new, |key| Bytes::copy_from_slice(&key.0))
 }

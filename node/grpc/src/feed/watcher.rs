@@ -1,4 +1,8 @@
-//! One stream: reads the log and the records from where it stands, and tells what it finds.
+//! Drives one change feed stream: reads new log entries, scans for expiries, and batches the events into
+//! messages.
+//!
+//! The watcher normally follows the in-memory tail of the log. If a partition falls behind or receives
+//! entries out of order, the watcher catches up by reading the entries after that partition's version vector.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -21,44 +25,47 @@ use super::request::{Filter, Watch, moved};
 use crate::handler::Handler;
 use crate::status::Failure;
 
-/// Entries taken from the newest part of the log in one go.
+/// The maximum number of entries that are read from the log tail in one batch.
 const ENTRIES_MAX: usize = 256;
 
-/// Before every expiry.
+/// A frontier that precedes every possible expiry.
 const BEGINNING: Frontier = Frontier { ms: 0, key: Key([0; 16]) };
 
-/// How far the stream has come in one partition.
+/// A stream's position and catch-up state in one partition.
 struct Part {
     progress: Progress,
     expired: Frontier,
-    /// When a session expires at the earliest, in milliseconds since the Unix epoch.
+    /// The earliest time at which a session can expire, in milliseconds since the Unix epoch. Expiry scans
+    /// are skipped until then.
     next_expiry_ms: u64,
-    /// Something may be found by vector.
+    /// Whether the log may contain undelivered entries that only a catch-up read will find.
     is_behind: bool,
-    /// An entry came whose turn it is not; once it is, it is found by vector.
+    /// Whether an entry may have been skipped because it arrived out of order. A catch-up read finds it once
+    /// its predecessors have arrived.
     has_early: bool,
-    /// The newest cursor is not sent.
+    /// Whether the position has changed since the last cursor was sent.
     has_moved: bool,
 }
 
-/// What is to be told next.
+/// A unit of work in the watcher's queue.
 enum Item {
-    /// Found by vector.
+    /// A log entry from a catch-up read.
     Read(Partition, LogEntry),
-    /// Has just entered the log.
+    /// A new entry from the tail of the log.
     Entered(Arc<LogEntry>),
-    /// A session's time is over.
+    /// A session that an expiry scan found to have expired.
     Expired(Partition, Frontier),
-    /// No more expiries up to here.
+    /// Marks that all expiries up to this frontier have been queued.
     Looked(Partition, Frontier),
 }
 
-/// See the module.
+/// The state of one change feed stream.
 pub(super) struct Watcher {
     handler: Arc<Handler>,
     filter: Filter,
     parts: BTreeMap<Partition, Part>,
     place: LogPlace,
+    /// The last observed count of version vector advances that had no log entry.
     jumps: u64,
     queue: VecDeque<Item>,
     events: Vec<pb::WatchEvent>,
@@ -74,7 +81,8 @@ pub(super) struct Watcher {
 impl Watcher {
     pub(super) fn new(handler: Arc<Handler>, watch: Watch, permit: OwnedSemaphorePermit) -> Self {
         let engine = &handler.coordinator.engine;
-        // Before the vectors, so that what enters from here on is in one of them or comes after.
+        // Read the log position before the version vectors. Every concurrent write is then either covered by
+        // a vector or located after this position.
         let (place, jumps) = (engine.log_end(), engine.jumps());
         let now = handler
             .expired_until()
@@ -116,8 +124,10 @@ impl Watcher {
         }
     }
 
-    /// The next message; waits for something to tell.
+    /// Waits until there are events or cursors to send, and returns them as the next message.
     pub(super) async fn next(&mut self) -> Result<pb::WatchEvents, Failure> {
+        // Send the initial cursors immediately, so that the client can resume even if it never receives an
+        // event.
         if std::mem::take(&mut self.is_first) {
             return Ok(self.message());
         }
@@ -129,7 +139,8 @@ impl Watcher {
                     return Ok(self.message());
                 }
             }
-            // Not only once nothing is left to read: under load that may never be.
+            // Check the timers on every iteration. Under load, the loop may never become idle and reach
+            // `wait_for_work`.
             self.check_times().await?;
             if !self.events.is_empty() || std::mem::take(&mut self.cursors_due) {
                 return Ok(self.message());
@@ -149,7 +160,7 @@ impl Watcher {
         gone.map_or(Ok(()), |partition| Err(moved(*partition)))
     }
 
-    /// Everything told so far, with the cursors after it.
+    /// Takes the pending events as a message, together with the cursors that follow them.
     fn message(&mut self) -> pb::WatchEvents {
         self.bytes = 0;
         let mut cursors = Vec::new();
@@ -161,7 +172,8 @@ impl Watcher {
         pb::WatchEvents { cursors, events: std::mem::take(&mut self.events) }
     }
 
-    /// Queues what the log has for this stream; false if there is nothing.
+    /// Queues the next batch of log entries for this stream. Returns `false` if there is nothing more to
+    /// read.
     async fn read_on(&mut self) -> bool {
         if let Some(partition) = self.parts.iter().find_map(|(it, part)| part.is_behind.then_some(*it)) {
             self.read_by_vector(partition).await;
@@ -172,9 +184,11 @@ impl Watcher {
                 self.place = place;
                 self.queue.extend(entries.into_iter().map(Item::Entered));
             }
-            // Too slow for the newest part of the log.
+            // The stream has fallen behind the in-memory tail of the log.
             None => self.go_back(),
         }
+        // A version vector can advance without a log entry, for example through a transfer. The tail does not
+        // show that, so check every partition.
         let jumps = self.handler.coordinator.engine.jumps();
         if std::mem::replace(&mut self.jumps, jumps) != jumps {
             self.parts.values_mut().for_each(|part| part.is_behind = true);
@@ -182,11 +196,14 @@ impl Watcher {
         !self.queue.is_empty() || self.parts.values().any(|part| part.is_behind)
     }
 
+    /// Skips to the end of the log tail, and marks every partition for a catch-up read.
     fn go_back(&mut self) {
         self.place = self.handler.coordinator.engine.log_end();
         self.parts.values_mut().for_each(|part| (part.is_behind, part.has_early) = (true, true));
     }
 
+    /// Queues the next entries after the partition's version vector. Emits a `Missed` event if the log no
+    /// longer contains some of them.
     async fn read_by_vector(&mut self, partition: Partition) {
         let Some(part) = self.parts.get_mut(&partition) else { return };
         let engine = &self.handler.coordinator.engine;
@@ -203,7 +220,8 @@ impl Watcher {
             part.progress.lose(origin, last);
         }
         if has_missed {
-            // Sessions may be among it that expire sooner than any that are known.
+            // The missed writes may have created sessions that expire before any known session, so force an
+            // expiry scan.
             part.next_expiry_ms = 0;
             self.tell_missed(partition, pb::Missed { changes: true, expiries: false });
         }
@@ -218,6 +236,7 @@ impl Watcher {
                 match part.progress.offer(entry.dot()) {
                     Offer::Next => {
                         part.has_moved = true;
+                        // This entry may have filled the gap before an entry that was skipped earlier.
                         part.is_behind |= part.has_early;
                         self.tell_entry(partition, &entry).await;
                     }
@@ -246,7 +265,7 @@ impl Watcher {
     }
 
     async fn tell_entry(&mut self, partition: Partition, entry: &LogEntry) {
-        // What is in the log was decoded when it entered.
+        // This is not expected to fail, because every fragment was decoded when it was appended to the log.
         let Ok(fragment) = Session::decode(&entry.fragment, &self.handler.coordinator.decode_limits) else {
             return;
         };
@@ -262,7 +281,8 @@ impl Watcher {
             return;
         }
         let told = judge(&fragment, Dot { origin: entry.origin, seq: entry.seq });
-        // Uses can only make it expire later than it was expected to.
+        // Only a create or a changed idle timeout can make the next expiry earlier. A touch can only postpone
+        // it.
         let may_expire_earlier =
             told.as_ref().is_some_and(|told| matches!(told.happened, Happened::Created(_)))
                 || fragment.body().is_some_and(|body| !body.idle_timeout_ms.is_empty());
@@ -279,7 +299,7 @@ impl Watcher {
         self.expect_expiry(partition, entry.key, &state).await;
     }
 
-    /// The partition of the principals.
+    /// Returns whether `partition` is the global partition, which stores principals and policies.
     fn is_global(&self, partition: Partition) -> bool {
         partition == Partition::global(self.handler.coordinator.partition_count)
     }
@@ -290,6 +310,7 @@ impl Watcher {
             Some(key) => self.handler.known(key).await.principal,
             None => None,
         };
+        // An empty principal means a namespace logout, which applies to every session.
         let is_wanted = ends.principal.is_empty()
             || (self.filter.principal.is_empty() || *self.filter.principal == *ends.principal)
                 && of_one.is_none_or(|principal| *principal == *ends.principal);
@@ -299,8 +320,8 @@ impl Watcher {
         }
     }
 
-    /// A session that is new, or has another idle time-out, expires with the others, or at once if
-    /// that came too late.
+    /// Schedules the expiry of a session that was created or whose idle timeout changed. If the scans have
+    /// already passed its expiry time, the event is emitted immediately.
     async fn expect_expiry(&mut self, partition: Partition, key: Key, state: &Bytes) {
         let Some(part) = self.parts.get_mut(&partition) else { return };
         let Ok(view) = SessionView::open(state, &self.handler.coordinator.decode_limits) else { return };
@@ -320,11 +341,11 @@ impl Watcher {
         self.push(event);
     }
 
-    /// False if a session was used or revoked since it was found to have expired.
+    /// Returns `false` if the session was touched or revoked after the scan found it expired.
     fn is_still_over(&mut self, partition: Partition, end: Frontier, state: Option<&Bytes>) -> bool {
         let view =
             state.and_then(|state| SessionView::open(state, &self.handler.coordinator.decode_limits).ok());
-        // What was removed was over for good.
+        // A record is removed only after its session has permanently ended.
         let Some(view) = view else { return true };
         match due(end.key, &view, BEGINNING, end) {
             Due::Now(_) => true,
@@ -352,11 +373,13 @@ impl Watcher {
         self.events.extend(event);
     }
 
-    /// Queues what has expired in each partition since the last look.
+    /// Queues the sessions that have expired in each partition since the previous scan.
     async fn look(&mut self) -> Result<(), Failure> {
         let Some(until) = self.handler.expired_until().filter(|_| !self.filter.revocations_only) else {
             return Ok(());
         };
+        // Sessions that expired before this point may have been removed and forgotten. A stream that is
+        // further behind receives a `Missed` event.
         let unknown = Frontier::end_of(self.handler.coordinator.engine.removed_unknown_ms());
         let sessions: Vec<_> = self.parts.keys().copied().filter(|it| !self.is_global(*it)).collect();
         for partition in sessions {
@@ -397,7 +420,7 @@ impl Watcher {
         self.cursors_due = self.parts.values().any(|part| part.has_moved);
     }
 
-    /// Waits until there is something to look at.
+    /// Waits for a new log entry, a timer tick or a membership change.
     async fn wait(&mut self) -> Result<(), Failure> {
         let engine = Arc::clone(&self.handler.coordinator.engine);
         tokio::select! {
@@ -405,6 +428,8 @@ impl Watcher {
             _ = self.looks.tick() => self.look().await?,
             _ = self.cursor_times.tick() => self.want_cursors(),
             changed = self.membership.changed() => {
+                // `changed` has marked the update as seen. Mark it again, so that `check_placement` handles
+                // it.
                 self.membership.mark_changed();
                 if changed.is_err() {
                     return Err(Failure::new(crate::status::Reason::NotReady, "this node is shutting down"));

@@ -1,4 +1,4 @@
-//! What a node tells Prometheus. docs/reference/metrics.md is the list for people; a test compares both.
+//! The node's Prometheus metrics. A test checks them against the list in `docs/reference/metrics.md`.
 
 mod page;
 
@@ -15,7 +15,7 @@ use sojourn_storage::store::Store;
 use self::page::{Buckets, Labels, Page};
 use super::handler::Handler;
 
-/// Figures of a node that runs.
+/// Collects the Prometheus metrics of a running node.
 #[derive(Clone)]
 pub struct Metrics {
     pub(super) handler: Arc<Handler>,
@@ -24,10 +24,10 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// All of them as they are now, in the OpenMetrics text format.
+    /// Renders the current values of all metrics in the OpenMetrics text format.
     ///
     /// # Errors
-    /// They cannot be written down.
+    /// Fails if the metrics cannot be encoded.
     pub async fn text(&self) -> Result<String, std::fmt::Error> {
         let mut page = Page::default();
         let membership = self.handler.coordinator.router.membership();
@@ -98,7 +98,8 @@ impl Metrics {
     }
 
     async fn sessions(&self, page: &mut Page, stats: &EngineStats) {
-        // Of a record that cannot be read the next scrape may tell.
+        // If the sessions cannot be counted, report 0 instead of failing the scrape. The next scrape tries
+        // again.
         let live = self.handler.live_sessions().await.unwrap_or_default();
         page.gauge("sojourn_live_sessions", "Live sessions stored on this node", float(live));
         page.gauge(
@@ -163,7 +164,7 @@ impl Metrics {
         );
     }
 
-    /// How old the writes may be that this node lacks.
+    /// Returns an upper bound on the age of the writes that this node is missing.
     #[must_use]
     pub fn lag(&self) -> Duration {
         self.handler.replication.lag()
@@ -282,7 +283,7 @@ impl Metrics {
     }
 }
 
-/// In seconds; infinite if the node knows nothing of the region.
+/// Converts a region's revocation lag to a sample in seconds. An unknown lag is reported as infinity.
 fn age((region, age): (String, Option<Duration>)) -> (Labels, f64) {
     (vec![("region", region)], age.map_or(f64::INFINITY, |age| age.as_secs_f64()))
 }
@@ -295,7 +296,7 @@ fn histogram(observed: Observed) -> (Labels, Buckets) {
     (vec![("method", method.to_owned()), ("outcome", outcome.to_owned())], buckets)
 }
 
-/// Counts that one label tells apart.
+/// Converts `(label value, count)` pairs to samples that have the single label `label`.
 fn labelled<Value: Into<String>>(
     label: &'static str,
     counts: impl IntoIterator<Item = (Value, u64)>,
@@ -307,7 +308,7 @@ fn flag(is_so: bool) -> f64 {
     if is_so { 1.0 } else { 0.0 }
 }
 
-/// Prometheus counts in floating-point numbers.
+/// Converts a count to the floating-point type that Prometheus uses for all values.
 fn float(count: u64) -> f64 {
     count as f64
 }

@@ -1,4 +1,4 @@
-//! Figures as a page in the OpenMetrics text format.
+//! Encodes a snapshot of metrics in the OpenMetrics text format.
 
 use std::fmt;
 
@@ -10,10 +10,10 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::Registry;
 
-/// What tells the samples of one metric apart.
+/// The label names and values that identify one sample of a metric.
 pub(super) type Labels = Vec<(&'static str, String)>;
 
-/// A histogram: the sum, and how many are in the bucket of each upper bound alone.
+/// A histogram's sum, and each bucket's upper bound and count. The counts are not cumulative.
 #[derive(Clone, Debug)]
 pub(super) struct Buckets {
     pub(super) sum: f64,
@@ -22,7 +22,7 @@ pub(super) struct Buckets {
 
 #[derive(Debug)]
 enum Samples {
-    /// Only grows; the name on the page ends in `_total`.
+    /// Monotonic counters. The encoder appends `_total` to their name.
     Counters(Vec<(Labels, f64)>),
     Gauges(Vec<(Labels, f64)>),
     Histograms(Vec<(Labels, Buckets)>),
@@ -35,34 +35,34 @@ struct Metric {
     samples: Samples,
 }
 
-/// The metrics of one moment.
+/// The metrics that were collected for one scrape.
 #[derive(Debug, Default)]
 pub(super) struct Page {
     metrics: Vec<Metric>,
 }
 
 impl Page {
-    /// A counter; `name` is without `_total`.
+    /// Adds a counter without labels. `name` must not include the `_total` suffix.
     pub(super) fn counter(&mut self, name: &'static str, help: &'static str, value: f64) {
         self.counters(name, help, vec![(Labels::new(), value)]);
     }
 
-    /// Counters of one name.
+    /// Adds a counter with one sample for each label set.
     pub(super) fn counters(&mut self, name: &'static str, help: &'static str, values: Vec<(Labels, f64)>) {
         self.metrics.push(Metric { name, help, samples: Samples::Counters(values) });
     }
 
-    /// A gauge.
+    /// Adds a gauge without labels.
     pub(super) fn gauge(&mut self, name: &'static str, help: &'static str, value: f64) {
         self.gauges(name, help, vec![(Labels::new(), value)]);
     }
 
-    /// Gauges of one name.
+    /// Adds a gauge with one sample for each label set.
     pub(super) fn gauges(&mut self, name: &'static str, help: &'static str, values: Vec<(Labels, f64)>) {
         self.metrics.push(Metric { name, help, samples: Samples::Gauges(values) });
     }
 
-    /// Histograms of one name.
+    /// Adds a histogram with one series for each label set.
     pub(super) fn histograms(
         &mut self,
         name: &'static str,
@@ -72,7 +72,7 @@ impl Page {
         self.metrics.push(Metric { name, help, samples: Samples::Histograms(values) });
     }
 
-    /// The page.
+    /// Renders the metrics in the OpenMetrics text format.
     pub(super) fn text(self) -> Result<String, fmt::Error> {
         let mut registry = Registry::default();
         registry.register_collector(Box::new(self));
@@ -90,7 +90,7 @@ impl Collector for Page {
                 Samples::Gauges(_) => MetricType::Gauge,
                 Samples::Histograms(_) => MetricType::Histogram,
             };
-            // The encoder adds the full stop.
+            // The encoder appends a period to the help text.
             let described = encoder.encode_descriptor(name, help, None, kind)?;
             match samples {
                 Samples::Counters(values) => {

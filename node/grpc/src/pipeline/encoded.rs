@@ -1,5 +1,7 @@
-//! Answers that are encoded as they come. Reads that need no wait are copied from the record into the message: most
-//! calls are such, and to build the message first would cost more than all the rest of the read.
+//! Encodes pipeline responses directly into the outgoing message.
+//!
+//! A read that completes from memory is copied straight from the stored record. Most requests are such reads,
+//! and building a protobuf struct first would cost more than the rest of the read.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -15,14 +17,14 @@ use sojourn_service::coordinator::LiveRecord;
 use super::Replies;
 use crate::convert;
 
-/// The field of a message that holds its answers.
+/// The field number of `replies` in `PipelineResponse`.
 const REPLIES: u8 = 1;
 
-/// The answers of one message, as bytes.
+/// A batch of responses in protobuf wire format.
 #[derive(Default)]
 pub(super) struct Encoded {
     message: Vec<u8>,
-    /// The length of the last message: the next one is about as long.
+    /// The size of the previous message, which is used to preallocate the next one.
     last_bytes: usize,
 }
 
@@ -65,8 +67,10 @@ impl Replies for Encoded {
     }
 }
 
-/// Appends the `PipelineReply` to a read, with the same bytes as its generated message has. Here and below, the numbers
-/// are those of the fields in `session.proto`.
+/// Appends the `PipelineReply` for a read. The bytes are identical to the encoding of the generated protobuf
+/// type.
+///
+/// The numeric tags in this function and its helpers are the field numbers in `session.proto`.
 fn put_read(
     out: &mut Vec<u8>,
     id: u64,
@@ -110,6 +114,8 @@ fn put_session(out: &mut Vec<u8>, mut record: LiveRecord<'_>, key: &Key) -> Resu
         Entry::Counter(name, sum) => drop(counters.insert(name.to_owned(), sum)),
         Entry::Set(name, members) => drop(sets.insert(name.to_owned(), pb::SetMembers { members })),
     })?;
+    // Counters and sets are collected and left to the generated encoder. Protobuf allows appending the fields
+    // of a second message to the first.
     if !counters.is_empty() || !sets.is_empty() {
         pb::Session { counters, sets, ..pb::Session::default() }.encode_raw(out);
     }
@@ -128,7 +134,8 @@ fn put_auth(out: &mut Vec<u8>, auth: &AuthView<'_>) {
 }
 
 fn put_attribute(out: &mut Vec<u8>, name: &str, value: ValueView<'_>) {
-    // Texts were checked when they were written. Of a peer's damaged one no reader must choke.
+    // Text is validated when it is written, but a peer could have sent a corrupt value. Replace invalid
+    // UTF-8, so that clients can still decode the response.
     let text = || match str::from_utf8(value.bytes) {
         Ok(_) => Cow::Borrowed(value.bytes),
         Err(_) => Cow::Owned(String::from_utf8_lossy(value.bytes).into_owned().into_bytes()),
@@ -146,8 +153,10 @@ fn put_attribute(out: &mut Vec<u8>, name: &str, value: ValueView<'_>) {
     put_bytes(out, kind, &bytes);
 }
 
-/// Appends a message whose length is not known before. Most lengths take two bytes; for any other one the message moves.
+/// Appends a nested message whose length is not known in advance. Two bytes are reserved for the length
+/// prefix, which fits most messages. For any other prefix size, the message is shifted.
 fn put_message<T>(out: &mut Vec<u8>, tag: u8, put: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+    // 0x80 is the smallest length whose varint takes two bytes.
     put_field_head(out, tag, 0x80);
     let start = out.len();
     let outcome = put(out);
@@ -175,7 +184,8 @@ fn put_bytes(out: &mut Vec<u8>, tag: u8, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// All tags here are below 16, so each takes one byte.
+/// Appends the tag and length of a length-delimited field. `tag` must be below 16, so that it fits in one
+/// byte.
 fn put_field_head(out: &mut Vec<u8>, tag: u8, len: usize) {
     out.push(tag << 3 | WireType::LengthDelimited as u8);
     varint::put(out, len as u64);

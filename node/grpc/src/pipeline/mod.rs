@@ -1,5 +1,7 @@
-//! Many requests on one stream. A message is a batch of attempts: those that complete are answered inline, the others
-//! wait concurrently up to a limit, and responses that are ready share a message.
+//! The `Pipeline` RPC, which multiplexes many requests on one stream.
+//!
+//! Each request in a message is attempted synchronously. Requests that must wait run concurrently, up to a
+//! limit. Responses that are ready at the same time are batched into one message.
 
 mod encoded;
 mod service;
@@ -30,12 +32,12 @@ use super::status::Failure;
 
 pub(super) use service::PipelineService;
 
-/// The answers that share a message.
+/// A buffer that collects responses into one pipeline message.
 pub(super) trait Replies: Default + Unpin {
-    /// What is sent.
+    /// The type of the finished message.
     type Message;
 
-    /// Adds the response to a read that has completed from memory. After an error, nothing was added.
+    /// Adds the response to a read that completed from memory. On error, the batch is unchanged.
     fn push_read(
         &mut self,
         id: u64,
@@ -49,17 +51,18 @@ pub(super) trait Replies: Default + Unpin {
         Ok(())
     }
 
-    /// Adds an answer.
+    /// Adds a response to the batch.
     fn push(&mut self, reply: pb::PipelineReply);
 
-    /// How long the message is, without its head.
+    /// Returns the encoded size of the responses in the batch, in bytes.
     fn bytes(&self) -> usize;
 
-    /// The message, unless it has no answer.
+    /// Takes the finished message and resets the batch. Returns `None` if the batch is empty.
     fn take(&mut self) -> Option<Self::Message>;
 }
 
-/// Answers for a node that passes calls on.
+/// A batch that keeps its responses as protobuf structs. It is used for requests that another node has
+/// forwarded.
 #[derive(Default)]
 pub(super) struct Plain {
     replies: Vec<pb::PipelineReply>,
@@ -84,19 +87,23 @@ impl Replies for Plain {
     }
 }
 
-/// The answers of one stream, as messages. It ends only once every call that was taken has its
-/// answer, so whoever called knows that what has none by then was not done.
+/// The response stream of one pipeline.
+///
+/// When it ends normally, every accepted request has a response. The client therefore knows that a request
+/// without a response was not executed.
 pub(super) struct Answers<S, R> {
     handler: Arc<Handler>,
     origin: Origin,
     caller: Caller,
+    /// The request stream, or `None` once the client has closed it.
     calls: Option<S>,
     backlog: VecDeque<pb::PipelineCall>,
     under_way: FuturesUnordered<BoxFuture<'static, pb::PipelineReply>>,
     ending: Ending,
-    /// `None` on streams between nodes.
+    /// Tracks the stream's buffer memory. It is `None` on streams between nodes.
     pub(super) meter: Option<Arc<StreamMeter>>,
-    /// Shared by the waiting requests of the current message, each of which keeps the whole message in memory.
+    /// The memory charge for the current request message. The message's waiting requests share it, because
+    /// each of them keeps the whole message in memory.
     message_charge: Option<Arc<Charge>>,
     replies: R,
 }
@@ -106,7 +113,7 @@ where
     S: Stream<Item = Result<pb::PipelineRequest, Status>> + Unpin,
     R: Replies,
 {
-    /// Answers the calls of a stream until it ends or the node stops.
+    /// Creates a stream that responds to `requests` until they end or the node shuts down.
     pub(super) fn new(
         handler: Arc<Handler>,
         origin: Origin,
@@ -130,7 +137,8 @@ where
         }
     }
 
-    /// Takes calls from the stream while there is room; false if it has to wait for more.
+    /// Refills the backlog from the next request message if it is empty. Returns `false` if no message is
+    /// available or the stream has ended.
     fn take_calls(&mut self, cx: &mut Context<'_>) -> Result<bool, Status> {
         if !self.backlog.is_empty() {
             return Ok(true);
@@ -151,7 +159,8 @@ where
         }
     }
 
-    /// Starts the next call of the backlog; gives its answer if that comes at once but is not yet added.
+    /// Starts the next request in the backlog. Returns its response if it completed immediately, except for a
+    /// read from memory, which is added directly to the batch.
     fn start(&mut self, cx: &mut Context<'_>) -> Option<pb::PipelineReply> {
         let pb::PipelineCall { id, timeout_ms, call, traceparent } = self.backlog.pop_front()?;
         let answer = move |reply| pb::PipelineReply { id, reply: Some(reply) };
@@ -186,6 +195,7 @@ where
             let _charge = charge;
             answer(handler.finish(&permit, pending, timeout).instrument(span).await)
         });
+        // Poll once now, so that a request which completes without waiting never enters the in-flight set.
         match running.as_mut().poll(cx) {
             Poll::Ready(reply) => Some(reply),
             Poll::Pending => {
@@ -207,11 +217,13 @@ where
         let this = &mut *self;
         let (bytes_max, calls_max) = this.handler.pipeline_limits();
         while this.replies.bytes() < bytes_max {
-            // Most calls are answered at once, and to poll an empty set is not free.
+            // Most requests complete immediately, so the set is usually empty. Skip it then, because polling
+            // it has a cost.
             let done =
                 if this.under_way.is_empty() { Poll::Pending } else { this.under_way.poll_next_unpin(cx) };
             let reply = match done {
                 Poll::Ready(Some(reply)) => Some(reply),
+                // Stop reading at the in-flight limit, which applies backpressure to the client.
                 _ if this.under_way.len() >= calls_max => break,
                 _ => match this.take_calls(cx) {
                     Err(status) => return Poll::Ready(Some(Err(status))),

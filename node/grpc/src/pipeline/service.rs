@@ -1,5 +1,5 @@
-//! The method `Pipeline`, whose answers are encoded before gRPC sees them. All other methods of the service go the
-//! generated way.
+//! Routes the `Pipeline` RPC to a custom codec, because its responses are already encoded. All other
+//! `SessionService` methods go to the generated server.
 
 use std::convert::Infallible;
 use std::task::{Context, Poll};
@@ -21,7 +21,7 @@ use crate::session_service::Sessions;
 
 const PATH: &str = "/sojourn.session.v1.SessionService/Pipeline";
 
-/// The service for sessions.
+/// The `SessionService` server, with a fast path for the `Pipeline` RPC.
 #[derive(Clone)]
 pub(crate) struct PipelineService {
     sessions: Sessions,
@@ -75,7 +75,7 @@ impl StreamingService<PipelineRequest> for Pipeline {
     }
 }
 
-/// Calls are protobuf, answers are bytes.
+/// A codec that decodes requests as protobuf, and passes already encoded responses through.
 struct EncodedAnswers;
 
 impl Codec for EncodedAnswers {
@@ -97,7 +97,8 @@ impl Decoder for EncodedAnswers {
     type Item = PipelineRequest;
     type Error = Status;
 
-    /// Like tonic's decoder, but splits the message off first, without a copy: `Bytes` is cheaper to advance field by field.
+    /// Decodes a request like tonic's decoder, but first splits the message off the buffer without copying
+    /// it. `Bytes` is cheaper to advance field by field than `DecodeBuf`.
     fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<PipelineRequest>, Status> {
         let message = buffer.copy_to_bytes(buffer.remaining());
         PipelineRequest::decode(message).map(Some).map_err(|error| Status::internal(error.to_string()))

@@ -1,4 +1,6 @@
-//! PURE. The address book: of what was told of a node the newest holds.
+//! The address book, which keeps the newest announcement of each node.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeMap;
 
@@ -8,38 +10,39 @@ use sojourn_model::session::ReplicaId;
 
 use crate::{Node, NodeState};
 
-/// Numbers beyond this one are nobody's, so that a node can always outbid what is said of it.
+/// The highest announcement version that is accepted from a peer. The limit leaves a node room to override
+/// any wrong announcement about itself.
 const NUMBER_MAX: u64 = u64::MAX / 2;
-/// Longest address, in bytes; the membership's own limit.
+/// The maximum length of an address in bytes. It matches the limit in the cluster state.
 const ADDRESS_BYTES_MAX: usize = 255;
 
-/// What a node has told of itself at its last start.
+/// The address and capabilities that a node announced at its most recent start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Announcement {
-    /// `host:port` where it is reached.
+    /// The `host:port` address at which the node is reachable.
     pub address: String,
-    /// Grows with each of its starts: of two announcements that with the greater number holds.
+    /// The announcement's version, which increases each time the node starts. The higher version wins.
     pub number: u64,
-    /// Of its cluster key; none if it has not told it.
+    /// The fingerprint of the node's cluster key, or `None` if the node did not announce it.
     #[serde(default)]
     pub key: Option<KeyFingerprint>,
-    /// Its release places replicas by zone.
+    /// Whether the node's release supports availability zones.
     #[serde(default)]
     pub supports_zones: bool,
 }
 
-/// The newest announcement of each node.
+/// The newest address announcement of each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AddressBook {
-    /// The node whose book it is, once it has an id.
+    /// The replica ID of the node that owns this address book, once it has one.
     #[serde(skip)]
     own: Option<ReplicaId>,
     announcements: BTreeMap<ReplicaId, Announcement>,
 }
 
 impl AddressBook {
-    /// The node whose book it is has started, at this address and with this key: that holds
-    /// from now on, whatever was said of it before.
+    /// Records this node's address and key fingerprint at startup, with a version that supersedes its
+    /// previous announcement.
     pub fn announce(&mut self, own: ReplicaId, address: &str, key: Option<KeyFingerprint>) {
         self.own = Some(own);
         let number = self.announcements.get(&own).map_or(0, |before| before.number) + 1;
@@ -47,10 +50,11 @@ impl AddressBook {
             .insert(own, Announcement { address: address.to_owned(), number, key, supports_zones: true });
     }
 
-    /// Takes what somebody has told of a node, if that is the newest; says whether it was.
+    /// Stores an announcement about `replica` if it is newer than the stored one. Returns whether the address
+    /// book changed.
     ///
-    /// A node that hears of itself what is not so outbids it. That happens after a start from an
-    /// old copy of its disk, which numbers anew what was numbered before.
+    /// A wrong announcement about this node is never stored. Instead, this node raises its own version to
+    /// override it. This happens after a start from an old copy of the disk, which reuses version numbers.
     pub fn hear(&mut self, replica: ReplicaId, told: Announcement) -> bool {
         if told.number > NUMBER_MAX || !(1..=ADDRESS_BYTES_MAX).contains(&told.address.len()) {
             return false;
@@ -67,7 +71,8 @@ impl AddressBook {
             }
             return is_outbid;
         }
-        // An earlier release drops the flag from the announcements that it passes on.
+        // At equal versions, prefer the copy with `supports_zones`, because an earlier release drops that
+        // flag when it relays an announcement.
         let is_newer = (told.number, told.supports_zones) > (known.number, known.supports_zones);
         if is_newer {
             *known = told;
@@ -75,8 +80,8 @@ impl AddressBook {
         is_newer
     }
 
-    /// A node of a release that announces nothing says itself where it is: it is there now,
-    /// whatever it announced when it ran another release. Says whether that is news.
+    /// Records the address of a node that was downgraded to a release without announcements, overriding the
+    /// node's last announcement. Returns whether the address book changed.
     pub fn hear_unnumbered(&mut self, replica: ReplicaId, address: &str) -> bool {
         let known = self.announcements.get_mut(&replica).filter(|_| self.own != Some(replica));
         let Some(known) = known.filter(|known| known.address != address) else { return false };
@@ -89,7 +94,7 @@ impl AddressBook {
         true
     }
 
-    /// Puts the nodes where they have said that they are.
+    /// Overwrites the address of each node in `nodes` with its announced address, if it has one.
     pub fn place(&self, nodes: &mut BTreeMap<ReplicaId, Node>) {
         for (replica, told) in &self.announcements {
             if let Some(node) =
@@ -100,7 +105,7 @@ impl AddressBook {
         }
     }
 
-    /// The cluster keys of these nodes, as far as they have told them.
+    /// Returns the announced cluster key fingerprints of `nodes`, excluding removed nodes.
     #[must_use]
     pub fn keys(&self, nodes: &BTreeMap<ReplicaId, Node>) -> BTreeMap<ReplicaId, KeyFingerprint> {
         let living =
@@ -109,17 +114,17 @@ impl AddressBook {
         told.filter_map(|(replica, told)| Some((*replica, told.key?))).collect()
     }
 
-    /// Whether a node has announced a release that places replicas by zone.
+    /// Returns whether the node has announced that it supports availability zones.
     pub(crate) fn supports_zones(&self, replica: ReplicaId) -> bool {
         self.announcements.get(&replica).is_some_and(|told| told.supports_zones)
     }
 
-    /// The number of the own announcement.
+    /// Returns the version of this node's own announcement, or 0 if it has none.
     pub(crate) fn own_number(&self) -> u64 {
         self.own.and_then(|own| self.announcements.get(&own)).map_or(0, |own| own.number)
     }
 
-    /// All announcements.
+    /// Iterates over all announcements in replica ID order.
     pub fn iter(&self) -> impl Iterator<Item = (ReplicaId, &Announcement)> {
         self.announcements.iter().map(|(replica, told)| (*replica, told))
     }

@@ -1,4 +1,4 @@
-//! What a node's disk knows of where others are.
+//! Persists peer addresses across restarts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,22 +9,26 @@ use sojourn_storage::store::{Batch, StoreError};
 use super::AddressBook;
 use crate::disk::{self, Disk};
 
-/// Kept where values are not sealed, so that a node that was refused for its cluster key can
-/// still read it with the right one.
+/// The peer addresses that a node saves to disk.
+///
+/// They are stored unencrypted, so that a node that was rejected for a wrong cluster key can still read them
+/// after the key is corrected.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Contacts {
-    /// The cluster exists: this disk may join it and never found it.
+    /// Whether the cluster is known to exist. If so, this node may join the cluster, but must never bootstrap
+    /// it.
     pub(crate) cluster_exists: bool,
     pub(crate) book: AddressBook,
-    /// The last address that was reached behind each `host:port` with a name for a host.
+    /// Maps each `host:port` with a DNS name to the resolved address that was last reached.
     pub(crate) resolved: BTreeMap<String, String>,
-    /// Where members were that called this node before it was let in.
+    /// The addresses learned from nodes that contacted this node before it joined.
     pub(crate) callers: BTreeSet<String>,
 }
 
 impl Contacts {
-    /// As they were kept last; none if they never were, or cannot be read: others know them too.
+    /// Loads the saved contacts. Returns empty contacts if none were saved or they cannot be decoded, because
+    /// peers can supply them again.
     pub(crate) async fn load(disk: &Disk) -> Result<Self, StoreError> {
         let Some(keys::Contacts(kept)) = disk.run(keys::Contacts::get).await? else {
             return Ok(Self::default());

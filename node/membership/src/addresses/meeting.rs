@@ -1,8 +1,9 @@
-//! Nodes meet: each tells every other one where it is and what it knows of the rest.
+//! Exchanges address books with the other members.
 //!
-//! A node meets each member after each of its starts, and again when it has lost it, wherever that
-//! was last and through the seeds. It tries until that has worked: so whoever has moved is found as
-//! soon as one node that knows it can be reached, and whoever comes back without its disk is called.
+//! A node contacts every member at startup, and contacts a member again after losing the connection to it. It
+//! tries both the member's last known address and the seeds, and retries until it succeeds. A member that has
+//! moved is therefore found as soon as any node that knows its new address is reachable. The retries also
+//! inform a member that has lost its disk that the cluster exists.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,11 +22,12 @@ use crate::disk::Disk;
 use crate::raft_types::RaftPeer;
 use crate::{Membership, NodeState};
 
-/// A node's acquaintance with the others.
+/// This node's address book, and its progress in exchanging addresses with the other members.
 pub(crate) struct Meeting {
-    /// The address book, for whoever follows it.
+    /// The address book, in a watch channel so that other tasks can subscribe to changes.
     pub(crate) book: watch::Sender<AddressBook>,
-    /// Whom this node has met since it started, and not lost since.
+    /// The peers with which this node has exchanged addresses since startup. A peer is removed when its
+    /// connection is lost.
     met: Mutex<BTreeSet<ReplicaId>>,
     lost: Notify,
     disk: Disk,
@@ -33,25 +35,26 @@ pub(crate) struct Meeting {
 }
 
 impl Meeting {
-    /// With what the disk holds now.
+    /// Creates the exchange state from the contacts that are currently on disk.
     pub(crate) fn new(disk: Disk, kept: Contacts) -> Self {
         let book = watch::Sender::new(kept.book.clone());
         let (met, lost, kept) = (Mutex::default(), Notify::new(), tokio::sync::Mutex::new(kept));
         Self { book, met, lost, disk, kept }
     }
 
-    /// A node must be met again.
+    /// Marks a peer as lost, so that the exchange task contacts it again.
     pub(crate) fn lose(&self, replica: ReplicaId) {
         self.met.lock().remove(&replica);
         self.lost.notify_one();
     }
 
-    /// Whether a node was met since this one started, so that its cluster key is known if it tells any.
+    /// Returns whether this node has exchanged addresses with the peer. If so, the peer's key fingerprint is
+    /// known, provided that its release announces one.
     pub(crate) fn has_met(&self, replica: ReplicaId) -> bool {
         self.met.lock().contains(&replica)
     }
 
-    /// Takes note of what a node has told.
+    /// Merges the announcements that peer `from` sent into the address book, and marks the peer as contacted.
     pub(crate) fn hear(&self, from: ReplicaId, told: Vec<pb::Announcement>) {
         let own_number = self.book.borrow().own_number();
         self.book.send_if_modified(|book| {
@@ -60,14 +63,15 @@ impl Meeting {
         });
         let mut met = self.met.lock();
         if self.book.borrow().own_number() > own_number {
-            // What others believe of this node is not so: all must hear it anew.
+            // This node has just overridden a wrong announcement about itself, so every peer must be
+            // contacted again.
             met.clear();
         } else {
             met.insert(from);
         }
     }
 
-    /// The members that are still to be met, each with its address.
+    /// Returns the members that this node still has to contact, with their addresses.
     fn unmet(&self, membership: &Membership, own: ReplicaId) -> BTreeMap<ReplicaId, RaftPeer> {
         let met = self.met.lock();
         let others = membership.nodes.values().filter(|node| node.replica != own);
@@ -76,7 +80,7 @@ impl Meeting {
     }
 }
 
-/// All that a book holds, as it is sent.
+/// Converts all announcements in the address book to protobuf messages.
 pub(crate) fn announcements(book: &AddressBook) -> Vec<pb::Announcement> {
     let write = |(replica, told): (ReplicaId, &Announcement)| pb::Announcement {
         replica_id: replica.0.into(),
@@ -98,7 +102,8 @@ fn read(told: pb::Announcement) -> Option<(ReplicaId, Announcement)> {
 }
 
 impl Core {
-    /// Meets every member; runs until the node shuts down.
+    /// Exchanges addresses with every member that has not been contacted yet, and retries with backoff. Runs
+    /// until the node shuts down.
     pub(crate) async fn meet_all(self: Arc<Self>) {
         let (mut view, mut book) = (self.view.clone(), self.meeting.book.subscribe());
         let (mut wanted, mut pause) = (BTreeMap::new(), Backoff::new(&self.config));
@@ -123,7 +128,9 @@ impl Core {
                     changed = book.changed() => if changed.is_err() { return },
                     () = self.meeting.lost.notified() => {}
                 }
-                // Somebody was met, or has told where another one is: that one need not be waited for.
+                // Restart the attempt if a peer was contacted or an address changed, instead of waiting for
+                // outdated requests. When no peer is pending, restart too, so that the changed address book
+                // is saved.
                 let unmet = self.meeting.unmet(&view.borrow_and_update(), self.replica);
                 if unmet != wanted || wanted.is_empty() {
                     break;
@@ -132,7 +139,8 @@ impl Core {
         }
     }
 
-    /// Calls these members, and all seeds as long as one is missing.
+    /// Exchanges addresses with all `targets` concurrently. Unless `targets` is empty, also contacts the
+    /// seeds, which may know newer addresses.
     async fn meet(&self, wanted: &BTreeMap<ReplicaId, RaftPeer>) {
         let members = wanted.iter().map(|(replica, peer)| async {
             if let Ok(answer) = self.call(&peer.address, peer.expectation()).await {
@@ -159,11 +167,12 @@ impl Core {
     }
 
     fn hear_answer(&self, from: ReplicaId, answer: Option<MeetResponse>) {
-        // None: a node of a release that tells nothing, which is let in as it was.
+        // `None` comes from an earlier release without address exchange. The peer still counts as contacted,
+        // so that it can be activated.
         self.meeting.hear(from, answer.map(|answer| answer.announcements).unwrap_or_default());
     }
 
-    /// Writes down what has changed since the last time.
+    /// Saves the address book and the resolved addresses to disk if they have changed.
     async fn keep_contacts(&self) {
         let book = self.meeting.book.borrow().clone();
         let resolved = self.peers.channels.resolved();

@@ -1,9 +1,9 @@
-//! Where nodes are, as they have told themselves: an address book beside the membership.
+//! Spreads node addresses directly between nodes, independently of Raft.
 //!
-//! Raft commits a node's address, but it cannot while most voters are where nobody looks for
-//! them. So each node tells the others where it is, with a number that grows with each of its
-//! starts; they pass on the newest that they know, keep it on disk, and dial by it. What one node
-//! says of another is proven when it is dialled: its certificate must name it.
+//! Raft commits each node's address, but it cannot commit anything while most voters have moved to unknown
+//! addresses. Each node therefore announces its address with a version number that increases at every start.
+//! Peers relay the newest announcement, save it to disk, and dial that address. A relayed address is verified
+//! on connection, because the peer's certificate must name the expected node.
 
 mod book;
 mod contacts;

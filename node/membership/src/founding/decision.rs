@@ -1,37 +1,40 @@
-//! PURE. Whether a founder founds the cluster.
+//! Decides whether a bootstrap node creates the cluster, joins an existing one, or keeps waiting.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::time::Duration;
 
-/// What a founder has learnt so far.
+/// The information that a bootstrap node has gathered about whether the cluster exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Situation {
-    /// Other nodes that it can ask.
+    /// The number of seeds, excluding this node.
     pub(super) others: usize,
-    /// Of them, those that have said that they belong to no cluster.
+    /// The number of seeds that reported that they belong to no cluster.
     pub(super) without_cluster: usize,
-    /// A node of the cluster was heard, or another founder that goes first.
+    /// Whether a cluster member was detected, or another bootstrap node that takes precedence.
     pub(super) cluster_exists: bool,
-    /// For how long it has asked.
+    /// How long this node has been querying the seeds.
     pub(super) waited: Duration,
-    /// After that it founds the cluster though too few have answered; none: never.
+    /// The time after which this node bootstraps even if too few seeds have responded. `None` means never.
     pub(super) alone_after: Option<Duration>,
 }
 
-/// What a founder does.
+/// The next action of a bootstrap node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Founds the cluster.
+    /// Create a new cluster.
     Found,
-    /// Asks to be let in, like any other node.
+    /// Join the existing cluster like any other node.
     Join,
-    /// Goes on asking.
+    /// Keep querying the seeds.
     Wait,
 }
 
-/// Decides what a founder does.
+/// Decides whether to bootstrap, join or wait.
 ///
-/// More than half of the others must know of no cluster: any two such majorities share a node.
-/// The founder itself does not count, since it is its own disk that may be lost.
+/// Unless `bootstrap_wait` has elapsed, bootstrapping requires more than half of the other seeds to report
+/// that no cluster exists. Any two such majorities overlap. The bootstrap node does not count itself, because
+/// it may have lost its disk.
 pub(super) fn decide(situation: &Situation) -> Verdict {
     let Situation { others, without_cluster, cluster_exists, waited, alone_after } = *situation;
     if sojourn_model::injected_bug!(FounderFoundsAgain) {

@@ -1,4 +1,4 @@
-//! How a node that belongs to no cluster yet comes to its replica id.
+//! Obtains a replica ID for a new node, by joining a cluster or bootstrapping one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,11 +16,12 @@ use crate::peers::Peers;
 use crate::start::FOUNDER;
 use crate::{Candidate, ClusterState, LocalNode, MembershipConfig, MembershipError, Refusal, join};
 
-/// When a bootstrap node first logs the seeds that it is waiting for, and how often after that.
+/// How long a bootstrap node waits before it first logs the seeds that have not responded.
 const FIRST_REPORT: Duration = Duration::from_secs(2);
+/// How often a bootstrap node repeats its log message about seeds that have not responded.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// What a node needs to get in.
+/// The inputs that a node needs to join or bootstrap a cluster.
 pub(crate) struct Entry<'a> {
     pub(crate) local: &'a LocalNode,
     pub(crate) candidate: &'a Candidate,
@@ -29,25 +30,27 @@ pub(crate) struct Entry<'a> {
     pub(crate) env: &'a Environment,
     pub(crate) disk: &'a Disk,
     pub(crate) lobby: &'a Lobby,
-    /// A cluster has given this disk an id before.
+    /// Whether the cluster has already assigned a replica ID to this data directory.
     pub(crate) was_let_in: bool,
 }
 
+/// The replica ID that a node was assigned, and the cluster state that it received with the ID.
 type LetIn = (ReplicaId, ClusterState);
 
-/// What a founder has found out.
+/// The result of a bootstrap node's search for an existing cluster.
 enum Found {
-    /// There is no cluster: this node founds it.
+    /// No cluster exists, so this node bootstraps one.
     Nothing,
-    /// There is one, or will be, and it has let this node in.
+    /// A cluster exists, and a seed has already admitted this node.
     LetIn(LetIn),
-    /// The same, and this node is to ask it.
+    /// A cluster exists or another node is bootstrapping it, so this node must join.
     Cluster(Heard),
 }
 
-/// Gets this node its id: from the cluster, or as the founder of a new one.
+/// Obtains this node's replica ID by joining the cluster, or by bootstrapping a new one.
 pub(crate) async fn enter(entry: &Entry<'_>, contacts: &mut Contacts) -> Result<LetIn, MembershipError> {
     let entered = entry.enter(contacts).await;
+    // Add the path of the local key file, which the rejecting peer does not know.
     entered.map_err(|error| match error {
         MembershipError::Refused(Refusal::WrongClusterKey { node, cluster }) => {
             let key_file = entry.local.key_file.clone();
@@ -72,6 +75,8 @@ impl Entry<'_> {
                 Found::Cluster(heard) => {
                     contacts.callers.extend(heard.addresses);
                     member = heard.member;
+                    // Persist this evidence. Once the node's old replica is removed, members stop contacting
+                    // it, and a later start could otherwise bootstrap a second cluster.
                     if member.is_some() {
                         contacts.cluster_exists = true;
                         contacts.save(self.disk).await?;
@@ -90,7 +95,7 @@ impl Entry<'_> {
         join::join(&places, self.candidate, self.peers, self.config, self.env).await
     }
 
-    /// Asks the seeds, and listens to whoever calls, until it is clear whether there is a cluster.
+    /// Queries the seeds and listens for incoming requests until it is clear whether a cluster exists.
     async fn ask(&self) -> Result<Found, MembershipError> {
         let seeds: Vec<&String> = self.local.other_seeds().collect();
         let mut asking: FuturesUnordered<_> =
@@ -127,7 +132,8 @@ impl Entry<'_> {
                     let timeout_ms = self.config.join_timeout_ms;
                     return Err(MembershipError::JoinTimedOut { timeout_ms, detail });
                 }
-                // A node with a time limit bootstraps without the seeds, and has logged that limit above.
+                // With `bootstrap_wait` set, the node will bootstrap without the seeds, and has already
+                // logged that wait above.
                 if alone_after.is_none() {
                     sojourn_base::warn!("{detail}");
                 }
@@ -141,7 +147,7 @@ impl Entry<'_> {
                     Err(MembershipError::Refused(Refusal::NotFounded)) => {
                         without_cluster.insert(seed);
                     }
-                    // Somebody belongs to a cluster that has no leader now.
+                    // The seed belongs to a cluster that currently has no leader.
                     Err(MembershipError::NoLeader { .. }) => is_answered = true,
                     Err(MembershipError::Unreachable { detail, .. }) => {
                         errors.insert(seed, detail);
@@ -155,7 +161,7 @@ impl Entry<'_> {
         }
     }
 
-    /// Asks one seed to let this node in, after a pause if it was asked before.
+    /// Sends a join request to one seed. A retry first waits for the next backoff delay.
     async fn ask_seed<'s>(
         &self,
         seed: &'s str,
@@ -170,7 +176,7 @@ impl Entry<'_> {
     }
 }
 
-/// Names the seeds that keep a bootstrap node waiting, each with its last error.
+/// Formats a message that lists the seeds that a bootstrap node is waiting for, each with its last error.
 fn waiting_for<'s>(
     missing: impl Iterator<Item = &'s str>,
     errors: &BTreeMap<&str, String>,

@@ -1,4 +1,5 @@
-//! What a node answers while it belongs to no cluster, and what it learns from who calls it.
+//! The membership gRPC service of a node that is still starting. It collects evidence of an existing cluster
+//! from incoming requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,10 +17,11 @@ use tonic::{Code, Request, Response, Status, async_trait};
 use crate::service::{caller, refused};
 use crate::{LocalNode, Refusal};
 
-/// In the details of answers that say nothing of the cluster: this node does not know yet.
+/// The gRPC status details that mark a response from a node that is still starting. Such a response says
+/// nothing about whether a cluster exists.
 pub(crate) const STARTING: &[u8] = b"starting";
 
-/// Serves other nodes until this one belongs to a cluster.
+/// Handles membership requests from other nodes until this node has joined or bootstrapped a cluster.
 #[derive(Clone, Default)]
 pub struct Lobby {
     shared: Arc<Shared>,
@@ -33,52 +35,53 @@ struct Shared {
 
 #[derive(Default)]
 struct State {
-    /// None until the disk has shown that this node never belonged to a cluster.
+    /// Set once the disk has shown that this node has never belonged to a cluster.
     newcomer: Option<Newcomer>,
     heard: Heard,
 }
 
-/// A node that never belonged to a cluster.
+/// The settings of a node that has never belonged to a cluster.
 struct Newcomer {
     local: LocalNode,
-    /// It founds the cluster unless it hears of one.
+    /// Whether the node will bootstrap the cluster unless it detects an existing one.
     founds: bool,
 }
 
-/// What a node has learnt from those who called it.
+/// Evidence of an existing cluster, collected from incoming requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Heard {
-    /// A member of the cluster, by name.
+    /// The name of a cluster member that contacted this node.
     pub(crate) member: Option<String>,
-    /// Another node founds the cluster and goes first.
+    /// Whether another node is bootstrapping the cluster and takes precedence over this node.
     pub(crate) rival: bool,
-    /// Where the callers are reached.
+    /// The node addresses that the incoming requests contained.
     pub(crate) addresses: BTreeSet<String>,
 }
 
 impl Lobby {
-    /// The gRPC service for other nodes.
+    /// Returns the gRPC service to serve while the node is starting.
     #[must_use]
     pub fn service(&self) -> MembershipServiceServer<Self> {
         MembershipServiceServer::new(self.clone())
     }
 
-    /// From now on others are told that this node knows of no cluster.
+    /// Marks this node as new. From now on, join requests get the response that no cluster exists yet.
     pub(crate) fn open(&self, local: &LocalNode, founds: bool) {
         self.shared.state.lock().newcomer = Some(Newcomer { local: local.clone(), founds });
     }
 
-    /// What was learnt so far.
+    /// Returns the evidence of an existing cluster that has been collected so far.
     pub(crate) fn heard(&self) -> Heard {
         self.shared.state.lock().heard.clone()
     }
 
-    /// Waits for somebody who tells something.
+    /// Waits until an incoming request adds evidence of an existing cluster.
     pub(crate) async fn listen(&self) {
         self.shared.heard.notified().await;
     }
 
-    /// Whoever speaks as a member shows that the cluster exists.
+    /// Records a request from a cluster member as evidence that the cluster exists. Returns the error status
+    /// to respond with.
     fn hear_member<T>(&self, request: &Request<T>, cluster_id: &str, addresses: Vec<String>) -> Status {
         let name = match caller(request) {
             Ok((name, _)) => name,
@@ -118,11 +121,14 @@ impl MembershipService for Lobby {
             return Err(Status::failed_precondition(message));
         }
         if name == local.name {
-            // It has called itself, by another address than it advertises.
+            // The node has reached itself through a seed address that differs from its advertised address.
             return Err(starting());
         }
-        // Two nodes would found one: the name that sorts first decides, at both.
+        // Both nodes want to bootstrap. The node whose name sorts first wins, so both sides reach the same
+        // decision.
         if *founds && asked.founds {
+            // The caller interprets `UNAVAILABLE` as a cluster without a leader, so it joins instead of
+            // bootstrapping.
             if local.name < name {
                 return Err(Status::unavailable(format!("{} is bootstrapping the cluster", local.name)));
             }
@@ -139,6 +145,7 @@ impl MembershipService for Lobby {
 
     async fn meet(&self, request: Request<MeetRequest>) -> Result<Response<MeetResponse>, Status> {
         let asked = request.get_ref();
+        // Only a member has a replica ID. A caller with ID 0 just wants the key fingerprint.
         if asked.replica_id > 0 {
             let addresses = asked.announcements.iter().map(|told| told.address.clone()).collect();
             return Err(self.hear_member(&request, &asked.cluster_id, addresses));

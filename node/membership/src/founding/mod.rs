@@ -1,8 +1,8 @@
-//! How a node comes into its cluster, which is founded once.
+//! Decides whether a new node bootstraps the cluster or joins it, so that a cluster is created only once.
 //!
-//! A founder with an empty disk cannot tell a new cluster from one that it has forgotten. So it
-//! asks its seeds, and listens to whoever calls it: each member that has lost it does so at least
-//! once a second (`addresses`).
+//! A bootstrap node with an empty disk cannot tell whether the cluster is new or the node has lost its data.
+//! It therefore asks its seeds, and listens for incoming requests. Members of an existing cluster keep
+//! contacting a missing member, by default at least once per second (see `addresses`).
 
 mod decision;
 mod enter;

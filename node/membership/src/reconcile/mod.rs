@@ -1,7 +1,7 @@
-//! The leader brings Raft's members in line with the cluster's state.
+//! Keeps Raft's voters and learners consistent with the cluster state. Only the leader acts.
 //!
-//! One small step at a time, each decided from scratch by the pure [`next_step`]
-//! and safe to repeat: a new leader carries on where the last one stopped.
+//! The pure function [`next_step`] chooses one small, idempotent step at a time from the current state. A new
+//! leader can therefore continue where the previous leader stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,31 +15,32 @@ use super::publish::{is_caught_up, members};
 use super::raft_types::{RaftPeer, raft_id};
 use super::{Candidate, Change, Membership, Node, NodeState, desired_voters};
 
-/// The next thing to put right.
+/// One action that the leader takes to make Raft's configuration match the cluster state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
-    /// Nobody has founded the cluster.
+    /// Commit the initial cluster state, because the cluster has not been bootstrapped yet.
     Found,
-    /// A node of the cluster gets no log yet.
+    /// Start replicating the Raft log to a member that Raft does not know yet.
     AddLearner(ReplicaId),
-    /// A joining node holds the whole log.
+    /// Activate a joining node that has received the entire log.
     Activate(ReplicaId),
-    /// Other nodes should vote.
+    /// Replace the set of Raft voters.
     SetVoters(BTreeSet<ReplicaId>),
-    /// A removed node knows that it is, or has not answered for long.
+    /// Remove a learner from Raft, after it has learned of its removal or has been unresponsive for too long.
     Forget(ReplicaId),
 }
 
-/// What the decision rests on.
+/// The state from which the leader chooses the next reconciliation step.
 struct Situation<'a> {
     founded: bool,
     nodes: &'a BTreeMap<ReplicaId, Node>,
-    /// Raft's members; true for voters.
+    /// All Raft members, mapped to `true` for voters and `false` for learners.
     members: &'a BTreeMap<ReplicaId, bool>,
     caught_up: &'a BTreeSet<ReplicaId>,
     voters_max: u32,
 }
 
+/// Returns the most urgent reconciliation step, or `None` if there is nothing to do yet.
 fn next_step(situation: &Situation<'_>) -> Option<Step> {
     let Situation { nodes, members, caught_up, .. } = situation;
     if !situation.founded {
@@ -56,26 +57,30 @@ fn next_step(situation: &Situation<'_>) -> Option<Step> {
     let voters: BTreeSet<ReplicaId> =
         members.iter().filter(|(_, votes)| **votes).map(|(id, _)| *id).collect();
     let desired = desired_voters(nodes, situation.voters_max);
-    // A voter that does not answer could cost the cluster its majority.
+    // Promote only nodes that have caught up, because an unresponsive voter could cost the cluster its
+    // majority.
     let safe = desired.difference(&voters).all(|new| caught_up.contains(new));
     if !desired.is_empty() && desired != voters && safe {
         return Some(Step::SetVoters(desired));
     }
     let gone = |id: &ReplicaId| nodes.get(id).is_some_and(|node| node.state == NodeState::Removed);
     let mut learners = members.iter().filter(|(_, votes)| !**votes).map(|(id, _)| *id);
+    // Keep replicating to a removed node until it has the whole log, which is how it learns of its removal.
     learners.find(|id| gone(id) && caught_up.contains(id)).map(Step::Forget)
 }
 
-/// How long a removed node that does not answer is tried. Later it learns of its removal from
-/// whomever it asks (`silence`).
+/// How long the leader keeps trying to notify an unresponsive node of its removal. After that, the node finds
+/// out by asking a member (see `removal_check`).
 const FAREWELL: Duration = Duration::from_secs(60);
 
-/// Removed nodes that do not know it yet, and since when this leader has tried to tell them.
+/// The removed nodes that have not learned of their removal, each with the monotonic time at which this
+/// leader started notifying it.
 #[derive(Default)]
 struct Farewells(BTreeMap<ReplicaId, Duration>);
 
 impl Farewells {
-    /// Those that were tried for long enough.
+    /// Updates the pending notices, and returns the removed nodes that have been unresponsive for
+    /// `REMOVAL_NOTICE_TIMEOUT`.
     fn given_up(
         &mut self,
         nodes: &BTreeMap<ReplicaId, Node>,
@@ -93,7 +98,7 @@ impl Farewells {
     }
 }
 
-/// Runs until the node shuts down.
+/// Executes reconciliation steps whenever this node is the leader. Runs until the node shuts down.
 pub(super) async fn run(core: Arc<Core>, founder: Candidate) {
     let mut metrics = core.raft.metrics();
     let mut view = core.view.clone();
@@ -118,12 +123,15 @@ pub(super) async fn run(core: Arc<Core>, founder: Candidate) {
     }
 }
 
+/// Chooses the next step from the current Raft metrics and view. Returns `None` unless this node is the
+/// leader and has applied its entire log.
 fn decide(core: &Core, farewells: &mut Farewells) -> Option<Step> {
     let metrics = core.raft.metrics().borrow().clone();
     let view: Arc<Membership> = core.view.borrow().clone();
     let leads = metrics.state.is_leader() && metrics.running_state.is_ok();
     let applied = metrics.last_applied.map_or(0, |last| last.index);
-    // Right after an election the state may not yet hold what was committed before.
+    // Act only on an up-to-date view. Right after an election, entries that earlier leaders committed may not
+    // be applied yet.
     if !leads || metrics.last_log_index != Some(applied) || view.epoch < applied {
         if !leads {
             farewells.0.clear();
@@ -133,7 +141,8 @@ fn decide(core: &Core, farewells: &mut Farewells) -> Option<Step> {
     let members = members(&metrics);
     let may_go_on = |id: &ReplicaId| is_caught_up(&metrics, *id) && core.may_take_part(&view, *id);
     let mut caught_up: BTreeSet<ReplicaId> = members.keys().copied().filter(may_go_on).collect();
-    // Removed nodes matter to no other step.
+    // Treat unresponsive removed nodes as caught up, so that they are dropped from Raft. No other step
+    // depends on removed nodes.
     let given_up = farewells.given_up(&view.nodes, &caught_up, core.env.clock.monotonic());
     caught_up.extend(given_up);
     next_step(&Situation {
@@ -175,6 +184,7 @@ async fn take_untimed(core: &Core, step: &Step, founder: &Candidate) -> Result<(
         Step::SetVoters(voters) => {
             let voters: Vec<ReplicaId> = voters.iter().copied().collect();
             let set = ChangeMembers::ReplaceAllVoters(raft_ids(&voters));
+            // `true` keeps demoted voters as learners, so that they continue to receive the log.
             core.raft.change_membership(set, true).await.map(drop).map_err(|error| error.to_string())
         }
         Step::Forget(replica) => {

@@ -1,4 +1,6 @@
-//! PURE. The cluster's state, and how a change changes it.
+//! The replicated cluster state, and the rules for applying changes to it.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeMap;
 
@@ -16,35 +18,36 @@ mod transition;
 pub use recovery::Lineage;
 pub use transition::Serving;
 
-/// Longest name, region, address or cluster id, in bytes.
+/// The maximum length in bytes of a node name, region, zone, address or cluster ID.
 const TEXT_BYTES_MAX: usize = 255;
 
-/// What Raft agrees on.
+/// The cluster state that Raft replicates: the nodes and the inputs to the partition layout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterState {
-    /// Empty until the cluster is founded.
+    /// The ID of the cluster. It is empty until the cluster is bootstrapped.
     pub cluster_id: String,
-    /// Raft's log index of the last entry that went into this state.
+    /// The Raft log index of the last entry that was applied to this state.
     pub epoch: u64,
-    /// The last id that was allotted. Only grows, so no id comes twice.
+    /// The most recently assigned replica ID. It only increases, so IDs are never reused.
     pub last_replica_id: ReplicaId,
-    /// Every node ever, removed ones included.
+    /// All nodes that have ever joined, including removed nodes.
     pub nodes: BTreeMap<ReplicaId, Node>,
-    /// The newest layout's: grows whenever the set of active nodes, or a weight
-    /// among them, changes, or a node that serves is removed.
+    /// The version of the newest layout. It increases when the active nodes or their weights or zones change,
+    /// and when a serving node is removed.
     pub layout_version: u64,
-    /// What serves until the newest layout has synced; none: the newest layout serves.
+    /// The older layout that keeps serving during rebalancing. `None` means that the newest layout is
+    /// serving.
     #[serde(default)]
     pub serving: Option<Serving>,
-    /// Partitions.
+    /// The number of partitions, which is fixed at bootstrap.
     pub partition_count: u32,
-    /// Replicas of a partition in each region.
+    /// The number of replicas of each partition in each region.
     pub replicas_per_region: u32,
 }
 
 impl ClusterState {
-    /// What a node that sees a membership knows of the state. It does not know from which nodes
-    /// the layout that serves was computed, should a change be under way.
+    /// Reconstructs the cluster state from a membership view. The result omits any rebalancing in progress,
+    /// because the view does not record which nodes the serving layout was computed from.
     #[must_use]
     pub fn of(view: &Membership) -> Self {
         Self {
@@ -59,13 +62,14 @@ impl ClusterState {
         }
     }
 
-    /// Whether the cluster exists.
+    /// Returns whether the cluster has been bootstrapped.
     #[must_use]
     pub fn is_founded(&self) -> bool {
         !self.cluster_id.is_empty()
     }
 
-    /// The layout that follows from this state.
+    /// Computes the layout that currently serves requests. During rebalancing, the result also contains the
+    /// next layout.
     #[must_use]
     pub fn layout(&self) -> Layout {
         let newest = self.newest_layout();
@@ -79,21 +83,25 @@ impl ClusterState {
         layout
     }
 
-    /// The layout of the nodes that are active now, whether it serves yet or not.
+    /// Computes the layout for the currently active nodes, whether or not that layout is serving yet.
     #[must_use]
     pub fn newest_layout(&self) -> Layout {
         self.compute(self.layout_version, &layout_nodes(&self.nodes))
     }
 
-    /// Makes a change, or refuses it and changes nothing.
+    /// Applies a change, and returns the new state and the outcome. A rejected change leaves the state
+    /// unchanged.
     #[must_use]
     pub fn apply(mut self, change: &Change) -> (Self, ChangeOutcome) {
         let (placed_before, fenced_before) = (layout_nodes(&self.nodes), self.fenced());
         let outcome = self.change(change).unwrap_or_else(ChangeOutcome::Refused);
         let placed = layout_nodes(&self.nodes) != placed_before;
+        // Removing a draining node does not change the active nodes, but the serving layout must still stop
+        // using that node.
         if placed || self.fenced() != fenced_before {
             self.begin_transition(placed_before);
         }
+        // Check after every change, because a rebalancing in which no node has to sync completes immediately.
         self.end_transition();
         (self, outcome)
     }
@@ -123,6 +131,7 @@ impl ClusterState {
         node: &Candidate,
     ) -> Result<ChangeOutcome, Refusal> {
         if self.is_founded() {
+            // The same bootstrap request succeeds again, so that retries are safe.
             let again = self.cluster_id == cluster_id
                 && self.nodes.get(&ReplicaId(1)).is_some_and(|first| first.store_id == node.store_id);
             return match again {
@@ -131,6 +140,7 @@ impl ClusterState {
             };
         }
         check_text("cluster_id", cluster_id)?;
+        // The join can still be rejected, so it must come before any other field is changed.
         let outcome = self.join(node, NodeState::Active)?;
         cluster_id.clone_into(&mut self.cluster_id);
         self.partition_count = partition_count;
@@ -140,6 +150,7 @@ impl ClusterState {
 
     fn join(&mut self, candidate: &Candidate, state: NodeState) -> Result<ChangeOutcome, Refusal> {
         check_candidate(candidate)?;
+        // A known store ID means that a member is retrying its join or has restarted.
         if let Some(known) = self.nodes.values_mut().find(|node| node.store_id == candidate.store_id) {
             return rejoin(known, candidate);
         }
@@ -160,7 +171,8 @@ impl ClusterState {
         Ok(ChangeOutcome::Joined { replica })
     }
 
-    /// The node that bears a name. A removed node's name is free again; its id is not.
+    /// Returns the current member that has this name. A removed node's name can be reused, so removed nodes
+    /// are ignored.
     fn holder_of(&self, name: &str) -> Option<ReplicaId> {
         let mut holders = self.nodes.values().filter(|node| node.state != NodeState::Removed);
         holders.find(|node| node.name == name).map(|node| node.replica)
@@ -203,13 +215,14 @@ impl ClusterState {
         Ok(ChangeOutcome::Done)
     }
 
+    /// Returns the node with this replica ID. Fails if the node is unknown or was removed.
     fn living(&mut self, replica: ReplicaId) -> Result<&mut Node, Refusal> {
         let node = self.nodes.get_mut(&replica).ok_or(Refusal::UnknownReplica { replica })?;
         if node.state == NodeState::Removed { Err(Refusal::Removed { replica }) } else { Ok(node) }
     }
 }
 
-/// A node that asks again, or comes back with another address or weight.
+/// Handles a join request from a known data directory, by updating the node's address, weight and zone.
 fn rejoin(known: &mut Node, candidate: &Candidate) -> Result<ChangeOutcome, Refusal> {
     let replica = known.replica;
     if sojourn_model::injected_bug!(RemovedNodeIsLetIn) && known.state == NodeState::Removed {

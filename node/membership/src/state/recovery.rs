@@ -1,8 +1,11 @@
-//! PURE. Going on where most voters are lost for good.
+//! Computes the cluster state that follows a recovery from a lost majority.
 //!
-//! One of the nodes that are left makes itself the only voter and goes on from what it knows
-//! (`membership/recovery`). What lost nodes had agreed on and no node that is left has heard of is unknown, so
-//! whatever must never come twice or go back continues beyond all that they can have given out.
+//! One surviving node makes itself the only voter, and continues from the state that it knows (see
+//! `membership/recovery`). The lost nodes may have committed changes that no survivor received. Replica IDs,
+//! layout versions and epochs must never repeat or decrease, so each skips past any value that the lost nodes
+//! could have used.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeSet;
 
@@ -11,51 +14,57 @@ use sojourn_model::session::ReplicaId;
 use super::ClusterState;
 use crate::{Change, ChangeOutcome, NodeState, REPLICA_ID_MAX, Refusal};
 
-/// How many bits of an epoch count changes; those above tell which recovery they came after.
+/// The number of low bits in an epoch that count log entries. The higher bits contain the recovery
+/// generation.
 const START_OF_LINEAGE_BITS: u32 = 28;
 
-/// How many bits of a lineage name the node that recovered.
+/// The number of low bits in a recovery generation that contain the ID of the node that ran the recovery.
 const REPLICA_BITS: u32 = 15;
 
-/// Replica ids that lost nodes may have allotted last.
+/// The number of replica IDs that a recovery skips, because the lost nodes may have assigned them.
 const IDS_SKIPPED: u16 = 256;
 
-/// Versions of layouts that lost nodes may have reached.
+/// The number of layout versions that a recovery skips, because the lost nodes may have used them.
 const LAYOUTS_SKIPPED: u64 = 1 << 20;
 
-/// After which recovery of a lost majority a membership was agreed on, and by whom that was made.
+/// Identifies the latest majority recovery of a membership: the number of recoveries so far, and the node
+/// that ran the last one.
 ///
-/// Of two that come from one cluster the greater holds and the other one's nodes give way. So even if
-/// a majority that was taken for lost comes back, or both sides of a cut recover, one cluster is left.
+/// When two memberships of the same cluster meet, the higher generation wins and the nodes of the other
+/// membership stop. One cluster therefore remains even if a majority that was declared lost returns, or if
+/// both sides of a network partition run a recovery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Lineage(u64);
 
 impl Lineage {
-    /// The one that an epoch belongs to.
+    /// Returns the recovery generation that `epoch` belongs to.
     #[must_use]
     pub fn of_epoch(epoch: u64) -> Self {
         Self(epoch >> START_OF_LINEAGE_BITS)
     }
 
-    /// What follows once `replica` has recovered.
+    /// Returns the generation that results when `replica` runs a recovery.
     fn next(self, replica: ReplicaId) -> Self {
         Self((((self.0 >> REPLICA_BITS) + 1) << REPLICA_BITS) | u64::from(replica.0))
     }
 
-    /// Its first epoch; greater than each of an earlier lineage.
+    /// Returns the first epoch of this generation, which is higher than every epoch of an earlier generation.
     fn first_epoch(self) -> u64 {
         self.0 << START_OF_LINEAGE_BITS
     }
 }
 
 impl ClusterState {
-    /// The state from which `own` goes on without `lost` nodes, which are removed for ever.
+    /// Returns the state after `survivor` has run a majority recovery that permanently removes the `lost`
+    /// nodes.
     ///
     /// # Errors
-    /// One of the nodes is not a member.
+    /// Fails if one of the nodes is not a member.
     pub fn recovered(mut self, own: ReplicaId, lost: &BTreeSet<ReplicaId>) -> Result<Self, Refusal> {
         let is_left = |replica: &ReplicaId| !lost.contains(replica);
         let mut active = self.nodes.values().filter(|node| node.state == NodeState::Active);
+        // The last active node cannot be removed, so activate the survivor first. `Activate` handles a
+        // joining survivor, and `SetState` a draining one.
         if !active.any(|node| is_left(&node.replica)) {
             self = self.made(&Change::Activate { replica: own })?;
             self = self.made(&Change::SetState { replica: own, state: NodeState::Active })?;

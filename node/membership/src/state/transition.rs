@@ -1,8 +1,9 @@
-//! PURE. From the layout that serves to the newest one.
+//! Tracks rebalancing, which is the transition from the serving layout to the newest layout.
 //!
-//! Reads stay with the old replicas until every node that the newest layout
-//! needs has said that it synced. Another change on the way gives the newest
-//! layout a higher version, and all must say so again.
+//! Reads stay on the old replicas until every node that the newest layout needs has reported that it has
+//! synced. Another change during rebalancing creates a newer layout version, and all nodes must report again.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +14,15 @@ use sojourn_model::session::ReplicaId;
 use super::ClusterState;
 use crate::{ChangeOutcome, NodeState, Refusal};
 
-/// The layout that serves while a newer one is being synced.
+/// The layout that keeps serving requests while nodes sync the data for a newer layout.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Serving {
-    /// Its version.
+    /// The version of the serving layout.
     pub version: u64,
-    /// The nodes it was computed from; those removed since then do not serve any longer.
+    /// The nodes that the serving layout was computed from. Nodes that have since been removed no longer
+    /// serve.
     pub nodes: Vec<LayoutNode>,
-    /// Who has synced the newest layout.
+    /// The nodes that have finished syncing the newest layout.
     pub synced: BTreeSet<ReplicaId>,
 }
 
@@ -33,20 +35,24 @@ impl ClusterState {
         self.nodes.get(&replica).is_none_or(|node| node.state == NodeState::Removed)
     }
 
-    /// Nodes of the layout that serves which were removed since.
+    /// Returns the nodes in the serving layout that have since been removed.
     pub(super) fn fenced(&self) -> BTreeSet<ReplicaId> {
         let nodes = self.serving.iter().flat_map(|serving| &serving.nodes).map(|node| node.replica);
         nodes.filter(|replica| self.is_removed(*replica)).collect()
     }
 
-    /// Other nodes are to hold partitions than did `before`, or fewer can serve them.
+    /// Starts or restarts rebalancing after the active nodes changed or a serving node was removed. `before`
+    /// lists the nodes that were active before the change.
     pub(super) fn begin_transition(&mut self, before: Vec<LayoutNode>) {
+        // If rebalancing is already in progress, the same old layout keeps serving, but the sync reports are
+        // discarded.
         let (version, nodes) = match self.serving.take() {
             Some(serving) => (serving.version, serving.nodes),
             None => (self.layout_version, before),
         };
         let mut serving = Serving { version, nodes, synced: BTreeSet::new() };
-        // Clients take only newer layouts, and must learn that a node is gone.
+        // Give the serving layout a new version too. Clients accept only newer layouts, and they must learn
+        // that a node was removed.
         if serving.nodes.iter().any(|node| self.is_removed(node.replica)) {
             self.layout_version += 1;
             serving.version = self.layout_version;
@@ -55,7 +61,7 @@ impl ClusterState {
         self.serving = Some(serving);
     }
 
-    /// The newest layout serves once nobody has to sync any more.
+    /// Switches to the newest layout if every node has finished syncing it.
     pub(super) fn end_transition(&mut self) {
         if self.serving.is_some() && self.layout().next.is_some_and(|next| next.unsynced.is_empty()) {
             self.serving = None;
@@ -68,7 +74,8 @@ impl ClusterState {
         layout_version: u64,
     ) -> Result<ChangeOutcome, Refusal> {
         self.living(replica)?;
-        // A report on an older layout says nothing of the newest.
+        // Ignore a report for an older layout, because it does not prove that the node has synced the newest
+        // one.
         if let Some(serving) = self.serving.as_mut().filter(|_| layout_version == self.layout_version) {
             serving.synced.insert(replica);
         }

@@ -8,7 +8,8 @@ fn move_away(machine: &mut Machine) {
     machine.local.advertise = format!("{}-moved:7000", machine.local.name);
 }
 
-/// Changes are committed, and all hear of them.
+/// Asserts that the cluster commits changes, and that every node learns of the changes and of all current
+/// addresses.
 async fn works(machines: &[Machine]) {
     let drain = |state| Change::SetState { replica: ReplicaId(2), state };
     for state in [NodeState::Draining, NodeState::Active] {
@@ -72,7 +73,7 @@ async fn a_node_that_was_away_hears_where_the_others_have_gone() {
         move_away(&mut machines[index]);
         machines[index].start().await.unwrap();
     }
-    // It knows one address that is still right, and no seed.
+    // The node has no seeds, and only one of its saved addresses is still correct.
     machines[4].local.seeds.clear();
     machines[4].start().await.unwrap();
     works(&machines).await;

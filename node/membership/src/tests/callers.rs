@@ -41,7 +41,7 @@ fn join(name: &str, region: &str) -> JoinRequest {
     }
 }
 
-/// `eu-1`, with `eu-2` let in as replica 2.
+/// Starts `eu-1`, and admits `eu-2` as replica 2 without starting it.
 async fn two_members() -> Machine {
     let machine = one_node().await;
     caller(&machine, node("eu-2", "eu")).join(join("eu-2", "eu")).await.unwrap();
@@ -84,7 +84,7 @@ async fn raft_listens_to_no_impostor_or_foreign_cluster() {
     assert_eq!(impostor.vote(vote("dev", 1)).await.unwrap_err().code(), Code::PermissionDenied);
     assert_eq!(impostor.vote(vote("prod", 2)).await.unwrap_err().code(), Code::FailedPrecondition);
     assert_eq!(impostor.vote(vote("dev", 0)).await.unwrap_err().code(), Code::InvalidArgument);
-    // The right caller gets as far as its payload.
+    // A legitimate caller passes authentication, and fails only on its invalid payload.
     let refused = impostor.vote(vote("dev", 2)).await.unwrap_err();
     assert!(refused.message().contains("missing field"), "{refused}");
 }
@@ -112,7 +112,8 @@ async fn a_node_answers_raft_for_no_other_replica() {
     }
 }
 
-/// A node that was away may be called by a newer one; a certificate alone makes nobody a member.
+/// A node must accept a member that joined while the node was down, but a certificate does not prove
+/// membership.
 #[tokio::test(start_paused = true)]
 async fn raft_hears_an_unknown_replica_only_once_a_member_vouches_for_it() {
     let machine = two_members().await;
@@ -134,7 +135,7 @@ async fn raft_hears_an_unknown_replica_only_once_a_member_vouches_for_it() {
     }
     let codes: Vec<Code> = refused.iter().map(tonic::Status::code).collect();
     assert_eq!(codes, [Code::Unavailable; 9], "{:?}", refused[0]);
-    // As a seed would tell it when this node comes back.
+    // Simulate the node list that a seed would return after this node restarts.
     let mut nodes = machine.members().current().nodes.clone();
     let mut newer = nodes[&ReplicaId(2)].clone();
     (newer.replica, newer.name) = (ReplicaId(3), "eu-3".to_owned());
@@ -173,7 +174,7 @@ async fn a_removed_node_is_heard_under_no_id() {
         ProposeRequest { cluster_id: "dev".to_owned(), change: disk::encode(&remove).unwrap().into() };
     let refused = removed.propose(request).await.unwrap_err();
     assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
-    // It may join anew with an empty disk, and with no other.
+    // The removed node may join again, but only with a new data directory.
     let with = |store: u8| JoinRequest { store_id: vec![store; 16].into(), ..join("eu-2", "eu") };
     assert_eq!(removed.join(with(9)).await.unwrap_err().code(), Code::PermissionDenied);
     assert_eq!(removed.join(with(8)).await.unwrap().into_inner().replica_id, 3);

@@ -26,7 +26,7 @@ pub(super) async fn cluster(size: usize, voters_max: u32) -> Vec<Machine> {
     let voters = size.min(voters_max as usize);
     for machine in &machines {
         machine.until("complete", |view| active(view) == size && view.voters.len() == voters).await;
-        // In a joint configuration, losing one node may cost both majorities.
+        // Wait until Raft leaves the joint configuration, in which losing one node could break a majority.
         let mut metrics = machine.members().core.raft.metrics();
         let uniform = |now: &RaftMetrics| now.membership_config.membership().get_joint_config().len() == 1;
         metrics.wait_for(uniform).await.unwrap();
@@ -72,7 +72,7 @@ async fn a_lost_leader_is_noticed_within_the_longest_election_timeout() {
     });
     futures::future::select_all(stands).await.0.unwrap();
     let config = &machines[old].config;
-    // Raft looks at its clock once a heartbeat.
+    // Raft checks its election timer only once per heartbeat.
     let longest_ms = config.election_timeout_ms_max + config.heartbeat_ms;
     let noticed_after = clock.monotonic() - lost_at;
     assert!(noticed_after.as_millis() <= u128::from(longest_ms), "{noticed_after:?}");
@@ -222,7 +222,7 @@ async fn without_a_majority_only_changes_stop() {
 async fn a_node_that_stopped_before_it_had_learnt_of_the_cluster_asks_again() {
     let mut machines = cluster(3, 3).await;
     machines[2].stop().await;
-    // As it is right after its id was allotted: nothing of the log has come.
+    // Simulate a node that has just received its replica ID, but no log entries yet.
     let disk = machines[2].disk.open();
     let mut forget = Batch::default();
     for (place, _) in disk.scan(Tree::Raft, &[], &[0xff; 16], usize::MAX).unwrap() {

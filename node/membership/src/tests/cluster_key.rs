@@ -18,7 +18,7 @@ async fn a_newcomer_with_another_key_is_refused_and_told_its_file() {
     assert!(matches!(refused, MembershipError::WrongClusterKey { .. }), "{refused}");
     assert!(refused.to_string().contains("cluster.key"), "{refused}");
     assert_eq!(machines[0].members().current().nodes.len(), 3);
-    // With the right file it starts on the same disk.
+    // With the correct key, the node can join with the same disk.
     stranger.local.key_fingerprint = Some(key(1));
     stranger.start().await.unwrap();
     stranger.until("active", |view| active(view) == 4).await;
@@ -34,7 +34,7 @@ async fn who_joined_through_a_node_that_asks_for_no_key_is_kept_out_of_the_layou
     let mut stranger = Machine::new(&machines[0].board, "eu-2", "eu");
     stranger.local.key_fingerprint = Some(key(2));
     stranger.start().await.unwrap_err();
-    // As a node of an earlier release passes it on.
+    // Propose the join directly, as a seed from an earlier release would, without checking the key.
     let StoreId(store_id) = StoreId::get(&stranger.disk.open()).unwrap().unwrap();
     let candidate = Candidate {
         name: "eu-2".to_owned(),
@@ -67,7 +67,7 @@ async fn a_member_that_had_another_key_before_keys_were_told_is_shown() {
     for machine in &machines {
         machine.until("complete", |view| active(view) == 3).await;
     }
-    // An upgrade, node by node; the wrong one comes first.
+    // Simulate a rolling upgrade that starts with the node that has the wrong key.
     for (index, byte) in [(1, 2), (0, 1), (2, 1)] {
         machines[index].stop().await;
         machines[index].local.key_fingerprint = Some(key(byte));

@@ -7,7 +7,7 @@ use super::cluster::{active, cluster};
 use super::harness::{Machine, Switchboard, environment};
 use crate::{Change, MembershipError, NodeState, Refusal};
 
-/// The founder as people configured it so far: nobody to ask.
+/// Creates a bootstrap node that has no seeds.
 fn lone_founder(board: &Arc<Switchboard>) -> Machine {
     let mut founder = Machine::new(board, "eu-1", "eu");
     founder.local.seeds.clear();
@@ -32,7 +32,7 @@ async fn members_that_have_lost_the_founder_tell_it_that_its_disk_was_lost() {
     let mut machines = cluster(3, 3).await;
     machines[0].stop().await;
     for machine in &machines[1..] {
-        // As replication says when a link is closed.
+        // Replication makes this call when a link closes.
         machine.members().meet_again(ReplicaId(1));
     }
     let mut wiped = lone_founder(&machines[0].board);
@@ -40,7 +40,8 @@ async fn members_that_have_lost_the_founder_tell_it_that_its_disk_was_lost() {
     assert!(matches!(refused, MembershipError::Refused(Refusal::NameTaken { .. })), "{refused}");
     assert!(refused.to_string().contains("sojourn node replace eu-1"), "{refused}");
 
-    // It does not forget that, though nobody calls it any more once its old self is removed.
+    // The node remembers that the cluster exists, although members stop contacting it once its old replica is
+    // removed.
     let gone = Change::SetState { replica: ReplicaId(1), state: NodeState::Removed };
     machines[1].members().propose(&gone).await.unwrap();
     wiped.start().await.unwrap();
@@ -52,7 +53,7 @@ async fn members_that_have_lost_the_founder_tell_it_that_its_disk_was_lost() {
 async fn a_second_cluster_ends_when_a_node_of_the_first_one_calls() {
     let mut machines = cluster(3, 3).await;
     machines[0].stop().await;
-    // Cut off from all others for as long as it waits.
+    // Use a separate network, so that the node is isolated while it waits to bootstrap.
     let mut wiped = lone_founder(&Arc::default());
     wiped.start().await.unwrap();
     wiped.stop().await;

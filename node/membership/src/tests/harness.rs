@@ -1,4 +1,4 @@
-//! Nodes whose channels are pipes in memory, and a clock that tokio controls.
+//! Test nodes that communicate over in-memory streams and use tokio's paused clock.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -24,24 +24,25 @@ use tonic::transport::{Channel, Endpoint, Server, Uri};
 
 use crate::*;
 
-/// Who answers at which address.
+/// An in-memory network that routes connections to test nodes by address.
 #[derive(Default)]
 pub(super) struct Switchboard {
     doors: Mutex<BTreeMap<String, mpsc::UnboundedSender<io::Result<Pipe>>>>,
     machines: Mutex<u64>,
-    /// Addresses whose open connections are broken.
+    /// The addresses whose inbound connections fail with a connection reset.
     closed: Mutex<BTreeSet<String>>,
 }
 
 impl Switchboard {
-    /// Nobody reaches an address any more; it still reaches others.
+    /// Blocks all inbound connections to `address`. The node at that address can still connect to other
+    /// nodes.
     pub(super) fn close(&self, address: &str) {
         self.doors.lock().remove(address);
         self.closed.lock().insert(address.to_owned());
     }
 }
 
-/// The server's end of a connection.
+/// The server side of an in-memory connection.
 pub(super) struct Pipe {
     stream: DuplexStream,
     identity: PeerIdentity,
@@ -127,7 +128,8 @@ impl Clock for TestClock {
     }
 }
 
-/// Runs disk work at once: the disk is memory, and time must not pass meanwhile.
+/// A spawner that runs blocking work inline, so that the paused clock does not advance during disk
+/// operations.
 struct TestSpawn;
 
 impl Spawn for TestSpawn {
@@ -150,12 +152,12 @@ pub(super) fn environment(seed: u64) -> Environment {
     }
 }
 
-/// The fingerprint of a cluster key.
+/// Returns a cluster key fingerprint that consists of `byte` repeated.
 pub(super) fn key(byte: u8) -> KeyFingerprint {
     KeyFingerprint::from_bytes(&[byte; 8]).unwrap()
 }
 
-/// A machine: its disk outlives its runs.
+/// A test node that can be stopped and restarted with the same simulated disk.
 pub(super) struct Machine {
     pub(super) local: LocalNode,
     pub(super) config: MembershipConfig,
@@ -188,7 +190,8 @@ impl Machine {
         Self { local, config, disk: SimDisk::new(), board: board.clone(), seed, running: None }
     }
 
-    /// Listens at its address from now on; who was connected before must dial again.
+    /// Serves `routes` at this node's address, replacing any previous listener. Returns a token that stops
+    /// the server.
     fn serve(&self, routes: Routes) -> CancellationToken {
         let (door, connections) = mpsc::unbounded_channel();
         self.board.doors.lock().insert(self.local.advertise.clone(), door);
@@ -244,7 +247,8 @@ impl Machine {
         }
     }
 
-    /// Waits, at most two simulated minutes, until this node's view is as wanted.
+    /// Waits until this node's view satisfies `predicate`, and returns the view. Panics after two simulated
+    /// minutes.
     pub(super) async fn until(&self, what: &str, wanted: impl Fn(&Membership) -> bool) -> Arc<Membership> {
         let mut watch = self.members().watch();
         let seen = tokio::time::timeout(Duration::from_secs(120), watch.wait_for(|view| wanted(view)));

@@ -1,4 +1,4 @@
-//! Whole clusters in one process: real gRPC over pipes, time under control.
+//! Tests that run whole clusters in one process, with real gRPC over in-memory streams and a paused clock.
 
 mod addresses;
 mod callers;

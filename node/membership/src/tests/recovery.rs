@@ -1,4 +1,4 @@
-//! Most voters are lost, and one of the nodes that are left goes on.
+//! Tests recovery on a surviving node after a majority of the voters is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ async fn survivor(machine: &Machine) -> (Disk, Survivor) {
     (disk, survivor)
 }
 
-/// What the running ones of some machines would answer.
+/// Collects the status that each of these running nodes would report during a recovery.
 async fn heard(machines: &[&Machine]) -> BTreeMap<ReplicaId, Heard> {
     let mut heard = BTreeMap::new();
     for machine in machines {
@@ -51,7 +51,7 @@ async fn a_lost_majority_is_replaced_and_the_others_follow() {
     let heard = heard(&[&machines[4]]).await;
     let (disk, survivor) = survivor(&machines[3]).await;
     let given_up = survivor.recover(&disk, &heard, &lost).await.unwrap();
-    // Nothing replicates sessions here, so none of the others has ever said that it holds any.
+    // These tests run no session replication, so no other node has ever reported a partition as synced.
     assert_eq!((given_up.nodes, given_up.partitions.len()), (lost, 17));
     machines[3].start().await.unwrap();
     let both = |view: &Membership| {
@@ -64,11 +64,12 @@ async fn a_lost_majority_is_replaced_and_the_others_follow() {
     machines[4].members().propose(&change).await.unwrap();
     machines[3].until("able to change", |view| view.nodes[&ReplicaId(5)].state == NodeState::Draining).await;
 
-    // The lost ones were not lost, and form the majority that they always were: they are told, and stop.
+    // Restart the "lost" nodes, which still form a majority of the old voters. They must learn of their
+    // removal and stop.
     for old in &mut machines[..3] {
         old.start().await.unwrap();
     }
-    // Whichever leads is told first; the others once they want to lead.
+    // Their leader finds out first, and the others find out when they start an election.
     for _ in 0..3 {
         let told = async {
             loop {
@@ -88,7 +89,7 @@ async fn a_lost_majority_is_replaced_and_the_others_follow() {
     }
     machines[3].until("unimpressed", both).await;
 
-    // An id that the lost majority may have given away is not given again.
+    // The new node's ID must skip the IDs that the lost majority may have assigned.
     let mut fresh = Machine::new(&machines[0].board, "us-3", "us");
     fresh.local.seeds = vec!["eu-2:7000".to_owned()];
     fresh.start().await.unwrap();
@@ -101,7 +102,7 @@ async fn two_sides_that_both_recover_become_one_cluster_again() {
     for machine in &mut machines {
         machine.stop().await;
     }
-    // Each of two nodes takes both others for lost.
+    // Two nodes each run a recovery that declares both other nodes lost.
     for (index, lost) in [(0, ["us-1", "ap-1"]), (1, ["eu-1", "ap-1"])] {
         let (disk, survivor) = survivor(&machines[index]).await;
         let given_up = survivor.recover(&disk, &BTreeMap::new(), &names(&lost)).await;
@@ -110,7 +111,7 @@ async fn two_sides_that_both_recover_become_one_cluster_again() {
     machines[0].start().await.unwrap();
     machines[0].until("alone", |view| view.leader == Some(ReplicaId(1))).await;
     machines[1].start().await.unwrap();
-    // Neither calls the other in vain: the one of the lesser lineage asks, and is told.
+    // The node with the lower recovery generation contacts the other node, and learns that it was removed.
     let told =
         tokio::time::timeout(std::time::Duration::from_secs(300), machines[0].members().stopped()).await;
     let goes_on = machines[1].members().current();

@@ -1,4 +1,4 @@
-//! Nodes that leave, and what is left of them.
+//! Tests node removal and replacement, and the persistence of node weights.
 
 use std::time::Duration;
 
@@ -32,7 +32,7 @@ async fn a_dead_voter_is_replaced_and_no_longer_called_after_a_while() {
         .unwrap();
 }
 
-/// Nobody calls it any more, and nobody would tell it.
+/// No member contacts the removed node anymore, so the node must discover its removal by asking.
 #[tokio::test(start_paused = true)]
 async fn a_node_that_was_removed_and_forgotten_while_it_was_cut_off_finds_out() {
     let machines = cluster(5, 3).await;

@@ -1,4 +1,6 @@
-//! PURE. Which nodes should vote.
+//! Chooses which nodes are Raft voters.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,16 +8,17 @@ use sojourn_model::session::ReplicaId;
 
 use super::{Node, NodeState};
 
-/// Chooses the voters among active nodes: an odd number, at most `voters_max`
-/// (of 1, 3, 5, 7), spread over regions as evenly as they allow.
+/// Chooses the Raft voters from the active nodes: an odd number, at most `voters_max`, spread as evenly as
+/// possible over regions and zones.
 ///
-/// Regions take turns, the oldest first, and so do the zones and nodes within one: a
-/// node that joins displaces at most one voter, to spread them better. Empty if
-/// no node is active.
+/// Regions are visited round-robin, oldest first, and so are the zones within a region. A new node therefore
+/// displaces at most one voter, and only to improve the spread. Returns an empty set if no node is active.
 #[must_use]
 pub fn desired_voters(nodes: &BTreeMap<ReplicaId, Node>, voters_max: u32) -> BTreeSet<ReplicaId> {
     let mut regions: BTreeMap<&str, Vec<(usize, ReplicaId)>> = BTreeMap::new();
     let mut zones: BTreeMap<(&str, &str), usize> = BTreeMap::new();
+    // Rank each node by the number of older nodes in its zone. Sorting by rank then puts one node from every
+    // zone before any zone's second node. Nodes without a zone all have rank 0.
     for node in nodes.values().filter(|node| node.state == NodeState::Active) {
         let earlier_in_zone = zones.entry((&node.region, &node.zone)).or_default();
         regions.entry(&node.region).or_default().push((*earlier_in_zone, node.replica));
@@ -24,12 +27,15 @@ pub fn desired_voters(nodes: &BTreeMap<ReplicaId, Node>, voters_max: u32) -> BTr
     regions.values_mut().for_each(|region| region.sort_unstable());
     let active = regions.values().map(Vec::len).sum();
     let mut turns: Vec<Vec<(usize, ReplicaId)>> = regions.into_values().collect();
+    // Replica IDs increase over time, so this sorts the regions by their oldest active node.
     turns.sort();
     let rounds = turns.iter().map(Vec::len).max().unwrap_or(0);
     let in_turn = (0..rounds).flat_map(|round| turns.iter().filter_map(move |region| region.get(round)));
     in_turn.map(|(_, replica)| *replica).take(odd_at_most(active, voters_max)).collect()
 }
 
+/// Returns the largest odd number that does not exceed `active`, `voters_max` or 7. Returns 0 if no node is
+/// active.
 fn odd_at_most(active: usize, voters_max: u32) -> usize {
     let allowed = active.min(usize::try_from(voters_max).unwrap_or(usize::MAX)).min(7);
     match allowed {

@@ -1,4 +1,6 @@
-//! PURE. What one write to the record of a principal or a policy ends, for the change feed.
+//! Finds the sessions that a write to a principal or policy has ended, for the change feed.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::sync::Arc;
 
@@ -6,28 +8,30 @@ use super::policy::Policy;
 use super::principal::{ended_by_name, kept_by, logouts, name_in};
 use crate::session::{Dot, Key, Session};
 
-/// The sessions that a write has ended.
+/// The sessions that were ended by one write to a principal or policy.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Ends {
-    /// Whose they are; empty: everybody's, in the whole namespace.
+    /// The principal whose sessions ended. Empty for a namespace logout, which affects all principals.
     pub principal: Arc<str>,
-    /// When, by its origin's clock, in milliseconds since the Unix epoch.
+    /// The time of the write according to its origin's clock, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// All of them, but for one perhaps.
+    /// Set if the write was a global logout or a namespace logout.
     pub everywhere: Option<Everywhere>,
-    /// Those that were ended one by one, and why.
+    /// The sessions that were ended individually, each with the reason.
     pub by_name: Vec<(Key, Arc<str>)>,
 }
 
-/// A logout everywhere.
+/// A logout that ends all sessions of a principal or namespace, optionally except one.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Everywhere {
-    /// The session that it spares.
+    /// The session that is exempt from the logout, if any.
     pub kept: Option<Key>,
 }
 
-/// What the fragment of the write `dot` to a record of the global partition ends; none if
-/// it ends nothing, or is no principal's.
+/// Returns the sessions that were ended by the write `dot`, given the write's fragment of a principal or
+/// policy record.
+///
+/// Returns `None` if the write ended no sessions.
 #[must_use]
 pub fn ends(fragment: &Session, dot: Dot) -> Option<Ends> {
     let body = fragment.body()?;
@@ -55,7 +59,8 @@ mod tests {
 
     const NOW_MS: u64 = 1_800_000_000_000;
 
-    /// What the write of some changes to a record is told as, out of the log.
+    /// Applies `changes` to `record`, and returns the ended sessions that the change feed would derive from
+    /// the log entry.
     fn told(record: &mut Option<Session>, seq: u64, changes: Changes) -> Option<Ends> {
         let dot = dot(3, seq);
         let done = write(record, Principal::named(changes, "ada"), dot, NOW_MS + seq);

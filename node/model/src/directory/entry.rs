@@ -1,4 +1,6 @@
-//! PURE. One line of a principal's list of sessions.
+//! An entry in a principal's session list, and its encoding.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,25 +9,26 @@ use bytes::Bytes;
 
 use crate::session::Key;
 
-/// A session that a principal logged in to. Its encoding begins with the time, so
-/// that entries sort by it.
+/// One session in a principal's session list.
+///
+/// The encoding starts with the login time, so encoded entries sort by login time.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
-    /// The login, in milliseconds since the Unix epoch.
+    /// The login time, in milliseconds since the Unix epoch.
     pub login_ms: u64,
-    /// The session.
+    /// The session key.
     pub key: Key,
-    /// Its absolute deadline, in milliseconds since the Unix epoch.
+    /// The session's absolute deadline, in milliseconds since the Unix epoch.
     pub deadline_ms: u64,
-    /// The region that took the login.
+    /// The region that accepted the login.
     pub region: Arc<str>,
-    /// What the application calls the device.
+    /// The device name that the application supplied.
     pub device: Arc<str>,
 }
 
 impl fmt::Debug for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The device is the user's.
+        // The device name is user data, so it must not be logged.
         f.debug_struct("Entry")
             .field("login_ms", &self.login_ms)
             .field("key", &self.key)
@@ -35,7 +38,7 @@ impl fmt::Debug for Entry {
 
 const HEAD_BYTES: usize = 8 + 16 + 8;
 
-/// The fields of an [`Entry`] that can be read without allocating.
+/// The fixed-size fields of a [`SessionListEntry`], which can be decoded without allocating.
 #[derive(Clone, Copy)]
 pub struct EntryHead {
     pub login_ms: u64,
@@ -53,7 +56,7 @@ impl EntryHead {
 }
 
 impl Entry {
-    /// As a member of the set.
+    /// Encodes the entry for storage as a set member in the principal's record.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut bytes = Vec::with_capacity(HEAD_BYTES + 1 + self.region.len() + self.device.len());
@@ -66,7 +69,7 @@ impl Entry {
         bytes.into()
     }
 
-    /// From a member of the set; none if it is no entry.
+    /// Decodes an entry from a set member. Returns `None` if the bytes are malformed.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let EntryHead { login_ms, key, deadline_ms } = EntryHead::decode(bytes)?;

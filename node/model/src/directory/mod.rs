@@ -1,7 +1,9 @@
-//! PURE. What concerns more than one session: principals and policies.
+//! Principals and policies: the state that applies to more than one session.
 //!
-//! Each is a record of the global partition, which every node holds: a session
-//! state by its build, so that one merge, one log and one repair serve it too.
+//! Each is stored as a record in the global partition, which every node has. These records have the same
+//! structure as sessions, so the same code merges, logs and repairs them.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 pub mod ends;
 pub mod entry;

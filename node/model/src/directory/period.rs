@@ -1,53 +1,61 @@
-//! PURE. For how long a principal is remembered.
+//! Splits a principal's data into one record per period, so that old data expires.
 //!
-//! A principal has a record for each period in which something happened to it. A
-//! session lives for a period at most, so what is said of it stands in the record
-//! of now or in the one before. A record ends a period after its own: then no
-//! session is left that it could be about, and it goes like any expired session.
+//! A principal has a record for each period in which it was written. A session lives for at most one period,
+//! so any data about a live session is in the current or the previous record. A record expires one period
+//! after its own period ends. By then, all sessions that it refers to have expired, and it is deleted like
+//! any expired session.
 //!
-//! An open-ended session lives longer, but is used in each period, and is then listed again. Once its principal has ended
-//! it, it is used no more, so it has expired before that end is forgotten.
+//! An open-ended session can live longer, but only if it is used in every period, and that use lists it in
+//! the new record. After its principal ends it, the session can no longer be used, so it expires before the
+//! logout is forgotten.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use crate::session::limits::TIMEOUT_MS_CEILING;
 use crate::session::retention::is_open_ended;
 use crate::session::{Key, SessionView};
 
-/// The length of a period, in milliseconds.
+/// The length of the period that one principal record covers, in milliseconds.
 pub const PERIOD_MS: u64 = TIMEOUT_MS_CEILING;
 
-/// How far a writer's clock may be ahead of a reader's, in milliseconds; generously.
+/// A generous upper bound on how far a writer's clock can be ahead of a reader's, in milliseconds.
 const AHEAD_MS: u64 = 60_000;
 
 const KIND: &str = "principal";
 
-/// Whether a session is open-ended and has not been used in the current period.
+/// Returns whether a session must be listed in its principal's current record: it is open-ended, and was last
+/// used in an earlier period.
 pub fn is_to_list_again(view: &SessionView<'_>, now_ms: u64) -> bool {
     view.last_seen_ms() / PERIOD_MS < now_ms / PERIOD_MS
         && is_open_ended(view.created().wall_ms(), view.absolute_deadline_ms())
 }
 
-/// Where a principal's records are.
+/// Identifies a principal, and derives the keys of its per-period records.
 #[derive(Clone, Copy)]
 pub struct Place<'a> {
-    /// The cluster's secret for keys.
+    /// The cluster secret from which record keys are derived.
     pub secret: &'a [u8; 32],
-    /// The namespace.
+    /// The namespace that the principal belongs to.
     pub namespace: &'a str,
-    /// The principal.
+    /// The principal's name.
     pub principal: &'a str,
 }
 
 impl Place<'_> {
-    /// The record to write at this time, and when it ends, in milliseconds since the Unix epoch.
+    /// Returns the key of the record to write at `now_ms`, and that record's deadline in milliseconds since
+    /// the Unix epoch.
     #[must_use]
     pub fn current(&self, now_ms: u64) -> (Key, u64) {
         let period = now_ms / PERIOD_MS;
+        // The record lasts until the end of the next period, so it outlives every session that logs in during
+        // this one.
         (self.key(period), (period + 2).saturating_mul(PERIOD_MS))
     }
 
-    /// The records that may say something about sessions alive at this time, the newest last.
+    /// Returns the keys of the records that can affect sessions that are live at `now_ms`, oldest first.
     pub fn keys(self, now_ms: u64) -> impl Iterator<Item = Key> {
         let first = now_ms.saturating_sub(PERIOD_MS) / PERIOD_MS;
+        // A writer whose clock is ahead may already be writing to the next period's record.
         let last = now_ms.saturating_add(AHEAD_MS) / PERIOD_MS;
         (first..=last).map(move |period| self.key(period))
     }

@@ -1,11 +1,11 @@
-//! Records of principals as made-up replicas write them.
+//! Test helpers that write principal records without an engine.
 
 use crate::command::{Changes, Command, Create, Update};
 use crate::session::{Dot, Session, SessionLimits};
 use crate::step::Step;
 use crate::step::testing::take;
 
-/// Writes changes to a record, which is made if there is none.
+/// Applies `changes` to `record`, and creates the record if it does not exist.
 pub(super) fn write(record: &mut Option<Session>, changes: Changes, dot: Dot, now_ms: u64) -> Step {
     let command = match record {
         Some(_) => Command::Update(Update { changes, ..Update::default() }),

@@ -1,8 +1,10 @@
-//! PURE. What the log tells of counters and sets: each addition alone.
+//! Reconstructs individual counter increments and set changes from the replication log.
 //!
-//! A counter's state has the sum of what each origin added, and a fragment the origin's new
-//! sum. So an addition is the difference to the origin's fragment before it, if the log
-//! still has that one, or all of it if the log reaches back to the session's creation.
+//! A counter stores one running total per origin, and a fragment contains the origin's new total. An
+//! increment is therefore the difference from that origin's previous fragment, if the log still has it. If
+//! the log reaches back to the session's creation, an origin's first total is its first increment.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +12,15 @@ use super::explain::{KnownWrite, Verdict, WriteKind};
 use super::judge::judge;
 use crate::session::{Body, Counter, Dot, Name, Origin, Session};
 
-/// Additions to counters and changes of sets that log entries tell, in no order.
+/// Returns the individual counter increments and set changes in a session's log entries, in unspecified
+/// order.
 #[must_use]
 pub fn additions(session: &Session, mut entries: Vec<(Dot, Session)>) -> Vec<KnownWrite> {
+    // Sorting by dot puts each origin's fragments in write order, so consecutive totals can be subtracted.
     entries.sort_by_key(|(dot, _)| *dot);
     entries.dedup_by_key(|(dot, _)| *dot);
     let verdict = if session.has_ended() { Verdict::LostToEnd } else { Verdict::Counts };
-    // What came before the creation is nothing.
+    // If the log includes the creation, every origin's total is known to start at 0.
     let has_all = entries.iter().any(|(_, fragment)| fragment.complete && !fragment.has_ended());
     let mut sums: BTreeMap<(Name, Origin), i128> = BTreeMap::new();
     let mut found = Vec::new();
@@ -47,7 +51,8 @@ pub fn additions(session: &Session, mut entries: Vec<(Dot, Session)>) -> Vec<Kno
     found
 }
 
-/// An origin's shares of the counters in a fragment.
+/// Returns the name of each counter in a fragment that `origin` has contributed to, with that origin's
+/// running total.
 fn shares(body: &Body, origin: Origin) -> impl Iterator<Item = (&Name, i128)> {
     let share = move |counter: &Counter| counter.shares().find(|share| share.origin == origin);
     body.counters.iter().filter_map(move |(name, counter)| Some((name, share(counter)?.sum())))
@@ -85,7 +90,7 @@ mod tests {
         })
     }
 
-    /// By replica and number: what was added.
+    /// Returns the replica ID, sequence number and amount of each counter increment in `log`.
     fn told(session: &Session, log: &[(Dot, Session)]) -> Vec<(u16, u64, Option<i64>)> {
         let found = additions(session, log.to_vec());
         let counters = found.iter().filter(|write| write.kind == WriteKind::Counter);

@@ -1,24 +1,26 @@
-//! Which sessions have expired since the last look.
+//! Decides which sessions have expired since the change feed's previous scan.
 
 use super::Frontier;
 use crate::session::{Key, SessionView};
 
-/// Where a session's end lies.
+/// Whether the current scan of the change feed should report a session as expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Due {
-    /// It expired between the two frontiers: tell it.
+    /// The session expired within the scanned range, at this position. Report it now.
     Now(Frontier),
-    /// It expires later, unless it is used.
+    /// The session will expire after the scanned range, unless it is touched first.
     Later {
-        /// When, in milliseconds since the Unix epoch.
+        /// The expiry time, in milliseconds since the Unix epoch.
         expires_at_ms: u64,
     },
-    /// It was told before, or it was revoked and so does not expire.
+    /// There is nothing to report: the expiry was already reported, or the session was revoked.
     Never,
 }
 
-/// Judges one record: `told` is how far expiries have been told, `until` how far
-/// time has come. Of a partial record only the absolute deadline is known.
+/// Checks whether a session expired after `reported` and no later than `until`.
+///
+/// `reported` is the position up to which expiries were already reported. For a partial record, only the
+/// absolute deadline is used, because the last touch is unknown.
 #[must_use]
 pub fn due(key: Key, view: &SessionView<'_>, told: Frontier, until: Frontier) -> Due {
     if view.revocation().is_some() {
@@ -80,8 +82,8 @@ mod tests {
     }
 
     proptest! {
-        /// However time is cut into looks, and wherever one look is broken off and
-        /// taken up again, each session is told once.
+        /// Each expiry is reported exactly once, however time is split into scans, and wherever a scan is
+        /// interrupted and resumed.
         #[test]
         fn each_expiry_is_told_once(
             sessions in proptest::collection::vec((1u64..500, 1u64..300, 1u64..600), 1..20),

@@ -1,81 +1,81 @@
-//! Why a session is as it is: the writes that are known, and which of them hold.
+//! Explains a session's state: lists its known writes, and says which of them are in effect and why.
 //!
-//! A register keeps the writes that were made at the same time until the next write
-//! has seen them, so what lost a race is known until then. What was overwritten in
-//! the usual way is gone. The content of a revoked session is known only where its last
-//! state is remembered.
+//! A register keeps concurrent writes until a later write has seen them, so the loser of a conflict is
+//! visible until then. A write that was simply overwritten is gone. The content of a revoked session is known
+//! only on nodes that still remember its last state.
 
 use std::sync::Arc;
 
 use crate::session::counter::clamp;
 use crate::session::{AuthBlock, Body, Origin, Register, Root, Rotation, Session, Value, Write};
 
-/// What was written.
+/// The kind of change that a write made to a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteKind {
-    /// The session was made.
+    /// The session was created.
     Create,
-    /// An attribute was written.
+    /// An attribute was set.
     SetAttribute,
     /// An attribute was removed.
     RemoveAttribute,
     /// The login was replaced.
     Login,
-    /// One origin's share of a counter.
+    /// An origin added to or subtracted from a counter.
     Counter,
-    /// A set.
+    /// Members were added to or removed from a set.
     Set,
-    /// The session was used.
+    /// The session was touched, which extends its idle deadline.
     Touch,
-    /// The session got another id, and the old one a grace.
+    /// The session ID was rotated, and the old ID got a grace period.
     Rotate,
-    /// The session got another id, and the old one was dead at once.
+    /// The session ID was rotated, and the old ID became invalid immediately.
     RotateWithoutGrace,
-    /// An id was used that had been replaced.
+    /// A request used a session ID that a rotation had invalidated.
     Replay,
-    /// The session was ended.
+    /// The session was revoked.
     Revoke,
-    /// It was ended because it had lain idle.
+    /// The session's content was dropped after its idle timeout.
     Lapse,
-    /// It was ended through its principal.
+    /// The session was ended through its principal, for example by a global logout.
     EndByPrincipal,
 }
 
-/// Why a write holds or not.
+/// Whether a write is in effect, and why it won or lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Its writer had seen everything before.
+    /// The write is in effect, and had no conflict.
     Holds,
-    /// Of values written at the same time it has the highest stamp.
+    /// The write won because it has the highest timestamp among concurrent writes.
     HoldsHigherStamp,
-    /// A value beats a removal made at the same time.
+    /// The write won because a value takes precedence over a concurrent removal.
     HoldsOverRemoval,
-    /// Of logins made at the same time it gives the lowest privilege.
+    /// The login won because it has the lowest assurance level among concurrent logins.
     HoldsLowerPrivilege,
-    /// Of logins of equal privilege made at the same time it is the first.
+    /// The login won because it is the earliest of the concurrent logins with the same assurance level.
     HoldsFirstLogin,
-    /// A rotation without grace beats those with one that were made at the same time.
+    /// The rotation won because it is, or follows, a rotation without a grace period that the concurrent
+    /// rotations had not seen.
     HoldsWithoutGrace,
-    /// A rotation without grace was made at the same time.
+    /// The rotation lost to a concurrent rotation without a grace period.
     LostToRotationWithoutGrace,
-    /// A value written at the same time has a higher stamp.
+    /// The write lost to a concurrent write with a higher timestamp.
     LostLowerStamp,
-    /// A removal gives way to a value written at the same time.
+    /// The removal lost to a concurrent write of a value.
     LostRemoval,
-    /// A login made at the same time gives a lower privilege.
+    /// The login lost to a concurrent login with a lower assurance level.
     LostHigherPrivilege,
-    /// A login of equal privilege made at the same time came first.
+    /// The login lost to an earlier concurrent login with the same assurance level.
     LostLaterLogin,
-    /// It counts together with the others of its name.
+    /// The write is combined with others of its kind and cannot conflict, as in a counter or set.
     Counts,
-    /// The session was revoked or has lapsed, which drops its content.
+    /// The write was discarded because the session was revoked or has lapsed.
     LostToEnd,
-    /// It held until a write whose writer had seen it took its place.
+    /// The write was in effect until a later write overwrote it.
     Replaced,
 }
 
 impl Verdict {
-    /// Another write was made at the same time, and holds in its place.
+    /// Returns whether the write lost a conflict with a concurrent write.
     pub(super) fn is_loss(self) -> bool {
         matches!(
             self,
@@ -88,28 +88,31 @@ impl Verdict {
     }
 }
 
-/// One write, without what it wrote.
+/// The metadata and outcome of one write to a session. It never includes the written value.
 #[derive(Clone, PartialEq, Eq)]
 pub struct KnownWrite {
-    /// What was written.
+    /// The kind of change that the write made.
     pub kind: WriteKind,
-    /// Under which name; of a revocation the reason; else empty.
+    /// The name of the attribute, counter or set, or the reason for ending the session. Empty for other kinds
+    /// of write.
     pub name: Arc<str>,
-    /// By whom, if that is kept.
+    /// The origin that accepted the write, if known.
     pub origin: Option<Origin>,
-    /// Its number there; 0 if that is not kept.
+    /// The write's sequence number at its origin, or 0 if unknown.
     pub seq: u64,
-    /// When, in milliseconds since the Unix epoch; 0 if that is not kept.
+    /// The time of the write in milliseconds since the Unix epoch, or 0 if unknown.
     pub at_ms: u64,
-    /// Whether it holds.
+    /// Whether the write is in effect, and why.
     pub verdict: Verdict,
-    /// Bytes of the value; present members of the set, or how many a write names.
+    /// For an attribute, the size of the value in bytes. For a set, the number of members that it contains,
+    /// or that this write changed.
     pub size: u64,
-    /// What a write added to the counter, or its origin in all; none if that is not known.
+    /// For a counter, the amount that this write added, or the origin's total if the write comes from the
+    /// session's state. `None` if unknown.
     pub amount: Option<i64>,
 }
 
-/// The known writes of a session, oldest first; those without a time come last.
+/// Returns the writes that are visible in a session's state, oldest first. Writes without a time come last.
 #[must_use]
 pub fn explain(session: &Session) -> Vec<KnownWrite> {
     let created = session.birth.created;
@@ -140,7 +143,8 @@ pub fn explain(session: &Session) -> Vec<KnownWrite> {
     writes
 }
 
-/// As [`explain`] of a session that has ended, with what its last state before that tells.
+/// Like [`explain`], for a session that has ended. Also lists the discarded writes in `before`, the session's
+/// last live state.
 #[must_use]
 pub fn explain_ended(ended: &Session, before: &Session) -> Vec<KnownWrite> {
     let mut writes = explain(ended);
@@ -153,7 +157,8 @@ pub fn explain_ended(ended: &Session, before: &Session) -> Vec<KnownWrite> {
     writes
 }
 
-/// A session's end through its principal, which its own record does not have.
+/// Returns a synthetic write for a session that was ended through its principal. The session's own record has
+/// no trace of that event.
 #[must_use]
 pub fn end_by_principal(reason: &str) -> KnownWrite {
     KnownWrite {
@@ -168,7 +173,7 @@ pub fn end_by_principal(reason: &str) -> KnownWrite {
     }
 }
 
-/// Oldest first; those without a time come last.
+/// Sorts writes by time, oldest first. Writes without a time come last.
 pub fn sort(writes: &mut [KnownWrite]) {
     writes.sort_by_key(|write| {
         let writer = (write.origin.is_none(), write.origin, write.seq);
@@ -340,7 +345,7 @@ mod tests {
         merged
     }
 
-    /// The verdicts of a kind, by replica.
+    /// Returns the replica ID and verdict of each write of the given kinds, sorted by replica ID.
     fn verdicts(session: &Session, kinds: &[WriteKind]) -> Vec<(u16, Verdict)> {
         let wanted = explain(session).into_iter().filter(|write| kinds.contains(&write.kind));
         let mut verdicts: Vec<_> =
@@ -407,7 +412,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever raced, one write of each attribute holds, and it is the one that is read.
+        /// After any concurrent writes to an attribute, exactly one write wins, and reads return its value.
         #[test]
         fn exactly_one_write_of_a_name_holds(
             steps in proptest::collection::vec((1u16..4, 0u8..3, any::<bool>()), 1..20),

@@ -1,19 +1,20 @@
-//! How far expiries have been told.
+//! The position up to which the change feed has reported expiries.
 
 use crate::session::Key;
 
-/// Everything that expired up to here is told: first by time, then by key, so that no
-/// two sessions are at the same place.
+/// The position up to which all expiries have been reported.
+///
+/// Positions are ordered by expiry time and then by session key, so no two sessions have the same position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Frontier {
-    /// In milliseconds since the Unix epoch.
+    /// The expiry time, in milliseconds since the Unix epoch.
     pub ms: u64,
-    /// The last one told of those that expired in this millisecond.
+    /// The last reported session among those that expired in the millisecond `ms`.
     pub key: Key,
 }
 
 impl Frontier {
-    /// All of a millisecond is told.
+    /// Returns the position after all expiries in the millisecond `ms`.
     #[must_use]
     pub fn end_of(ms: u64) -> Self {
         Self { ms, key: Key([0xff; 16]) }

@@ -1,16 +1,17 @@
-//! PURE. What the log tells of a session beyond its state: writes that gave way.
+//! Reconstructs a session's overwritten and discarded writes from the replication log.
 //!
-//! A register keeps only writes that nobody has replaced. Each fragment in the log names
-//! one write with all that its writer had seen, so that it can be told from the log, as
-//! far as that reaches back, which writes met another one that was made at the same time,
-//! which were replaced by a later one, and which came too late for a session that had ended.
+//! A register keeps only the writes that have not been overwritten. However, each fragment in the log
+//! contains one write with its causal context. As far back as the log reaches, it therefore shows which
+//! writes lost a conflict, which were overwritten, and which arrived after the session had ended.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeMap;
 
 use super::explain::{KnownWrite, Verdict, attribute, login, rotation};
 use crate::session::{AuthBlock, Body, Dot, Name, Register, Rotation, Session, Value, Write};
 
-/// Everything that is known of the writes of one register.
+/// All known writes to one register, by dot.
 struct Writes<T>(BTreeMap<Dot, Write<T>>);
 
 impl<T> Default for Writes<T> {
@@ -19,7 +20,7 @@ impl<T> Default for Writes<T> {
     }
 }
 
-/// All writes that the log and the state name.
+/// All register writes found in a session's log entries and states.
 #[derive(Default)]
 struct Journal {
     attributes: BTreeMap<Name, Writes<Value>>,
@@ -27,8 +28,10 @@ struct Journal {
     rotations: Writes<Rotation>,
 }
 
-/// The writes that log entries name and that `known`, what the state tells, does not: each
-/// with what became of it. `before`: the state of an ended session before it ended.
+/// Returns the register writes in the log `entries` that are not already in `known`, each with its verdict.
+///
+/// `known` lists the writes that are visible in the session's state. If the session has ended, `before` is
+/// its last live state.
 #[must_use]
 pub fn journal(
     session: &Session,
@@ -71,6 +74,7 @@ impl<T: Clone + PartialEq> Writes<T> {
         self.0.extend(register.writes().iter().map(|write| (write.dot, write.clone())));
     }
 
+    /// Returns each write with its verdict. `explain` gives the verdict of a write within one register.
     fn told(
         &self,
         has_ended: bool,
@@ -78,11 +82,13 @@ impl<T: Clone + PartialEq> Writes<T> {
     ) -> Vec<KnownWrite> {
         let fate = |write: &Write<T>| {
             let alone = judge(&together(vec![write.clone()]), write);
+            // Replay each conflict in a register with only the two writes, so that the usual conflict rules
+            // give the verdict.
             let rivals = self.0.values().filter(|rival| rival.clock().concurrent(&write.clock()));
             let mut against = rivals.map(|rival| judge(&together(vec![write.clone(), rival.clone()]), write));
             let is_replaced = self.0.values().any(|later| later.has_seen(write));
             match against.find(|met| met.verdict.is_loss()) {
-                // It might have held, had there been a session left.
+                // The write might have won, but the session has ended.
                 _ if has_ended && !is_replaced => KnownWrite { verdict: Verdict::LostToEnd, ..alone },
                 Some(lost) => lost,
                 None if is_replaced => KnownWrite { verdict: Verdict::Replaced, ..alone },
@@ -99,7 +105,7 @@ impl<T> Write<T> {
     }
 }
 
-/// Writes that were made at the same time, as a replica that has them all holds them.
+/// Returns the register that a replica would have after receiving all of these concurrent writes.
 fn together<T: Clone + PartialEq>(writes: Vec<Write<T>>) -> Register<T> {
     let mut register = Register::default();
     for write in writes {
@@ -120,7 +126,7 @@ mod tests {
 
     type Log = Vec<(Dot, Session)>;
 
-    /// One replica's copy of the session, and the log of all.
+    /// One replica's copy of the session.
     struct Site {
         replica: u16,
         state: Option<Session>,
@@ -154,7 +160,7 @@ mod tests {
         Command::Update(Update { changes, ..Update::default() })
     }
 
-    /// Two replicas with a session, and the log so far.
+    /// Returns two replicas that share a new session, and a log that contains its creation.
     fn two() -> (Site, Site, Log) {
         let (mut log, mut one) = (Vec::new(), Site { replica: 1, state: None });
         write(&mut one, &mut log, 1, &create());
@@ -168,7 +174,7 @@ mod tests {
         merged
     }
 
-    /// By replica and number.
+    /// Returns the replica ID, sequence number and verdict of each write of the given kind.
     fn verdicts(writes: &[KnownWrite], kind: WriteKind) -> Vec<(u16, u64, Verdict)> {
         let wanted = writes.iter().filter(|write| write.kind == kind);
         wanted.map(|write| (write.origin.unwrap().replica.0, write.seq, write.verdict)).collect()

@@ -1,4 +1,4 @@
-//! What a fragment tells.
+//! Derives change feed events from the fragments in the replication log.
 
 use std::sync::Arc;
 
@@ -6,65 +6,67 @@ use bytes::Bytes;
 
 use crate::session::{AuthBlock, Body, Dot, Members, Name, Register, Root, Session, Value};
 
-/// What one write did to a session.
+/// A change feed event: what one write did to a session, and when.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Told {
-    /// When, by its origin's clock, in milliseconds since the Unix epoch. 0 if all it
-    /// changed are counters and sets, which carry no time.
+    /// The time of the write according to its origin's clock, in milliseconds since the Unix epoch.
+    ///
+    /// It is 0 if the write changed only counters and sets, which have no timestamps.
     pub at_ms: u64,
-    /// What.
+    /// The kind of event, with its details.
     pub happened: Happened,
 }
 
-/// The kinds of events that come from writes.
+/// The kinds of change feed events that writes produce.
 #[derive(Clone, PartialEq, Eq)]
 pub enum Happened {
-    /// The session was made.
+    /// The session was created with this content.
     Created(Changed),
-    /// It was changed.
+    /// The session's content was changed.
     Changed(Changed),
-    /// It got another id.
+    /// The session ID was rotated.
     Rotated {
-        /// The old id was dead at once.
+        /// Whether the old ID became invalid immediately.
         without_grace: bool,
-        /// What was changed with it.
+        /// The content changes that the same write made.
         changed: Changed,
     },
-    /// An id was used that had been replaced.
+    /// A request used a session ID that a rotation had invalidated.
     Replayed,
-    /// It was ended.
+    /// The session was revoked.
     Revoked {
-        /// Why.
+        /// The reason given for the revocation.
         reason: Arc<str>,
     },
 }
 
-/// What a write changed.
+/// The changes that one write made to a session's content.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Changed {
-    /// Attributes with what was written; none if removed.
+    /// The changed attributes with their new values. `None` means that the attribute was removed.
     pub attributes: Vec<(Name, Option<Value>)>,
-    /// Counters that were added to.
+    /// The names of the changed counters.
     pub counters: Vec<Name>,
-    /// Sets.
+    /// The changes to each set.
     pub sets: Vec<SetChange>,
-    /// The new login, if it was replaced.
+    /// The new login, if the write replaced it.
     pub login: Option<AuthBlock>,
 }
 
-/// What a write changed of one set.
+/// The changes that one write made to a set.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SetChange {
-    /// The set.
+    /// The name of the set.
     pub name: Name,
-    /// Members that are in it for this write.
+    /// The members that the write added.
     pub added: Vec<Bytes>,
-    /// Members that are not.
+    /// The members that the write removed.
     pub removed: Vec<Bytes>,
 }
 
-/// What the fragment of the write `dot` tells; nothing of a touch, nor of a lapse: that the
-/// session has expired is told by time.
+/// Derives the change feed event for the write `dot` from its fragment.
+///
+/// Returns `None` for a touch, and for a lapse, because the feed finds expiries by time instead.
 #[must_use]
 pub fn judge(fragment: &Session, dot: Dot) -> Option<Told> {
     let body = match &fragment.root {
@@ -76,7 +78,7 @@ pub fn judge(fragment: &Session, dot: Dot) -> Option<Told> {
         Root::Live(body) => body,
     };
     let (changed, hlc) = changed(body, dot);
-    // Only the fragment of a creation can stand for the session.
+    // Among live fragments, only the one that creates the session is complete.
     if fragment.complete {
         let at_ms = fragment.birth.created.wall_ms();
         return Some(Told { at_ms, happened: Happened::Created(changed) });
@@ -92,6 +94,7 @@ pub fn judge(fragment: &Session, dot: Dot) -> Option<Told> {
     (changed != Changed::default()).then_some(Told { at_ms: hlc >> 16, happened })
 }
 
+/// Returns the changes that the write `dot` made, and their highest HLC timestamp (0 if none has one).
 fn changed(body: &Body, dot: Dot) -> (Changed, u64) {
     let mut changed = Changed::default();
     let mut newest_hlc = 0;
@@ -110,7 +113,7 @@ fn changed(body: &Body, dot: Dot) -> (Changed, u64) {
     (changed, newest_hlc)
 }
 
-/// The write of a register that a fragment is about.
+/// Returns the HLC timestamp and value of the write `dot`, if the register contains it.
 fn written<T: Clone>(register: &Register<T>, dot: Dot) -> Option<(u64, Option<T>)> {
     let write = register.writes().iter().find(|write| write.dot == dot)?;
     Some((write.hlc, write.value.clone()))
@@ -205,7 +208,7 @@ mod tests {
     }
 
     proptest! {
-        /// Exactly what a write changed is told, whatever the session held before.
+        /// The event lists exactly what the write changed, regardless of the session's earlier content.
         #[test]
         fn what_changed_is_told(
             writes in proptest::collection::vec((names(0..6), names(6..12), 0u8..3, any::<bool>()), 1..12),
@@ -219,7 +222,7 @@ mod tests {
                 let present = |member: &[u8]| {
                     before.sets.get("s").and_then(|set| set.get(member)).is_some_and(|it| it.is_present())
                 };
-                // Names are removed by every other write, and set by the others.
+                // Even writes set the names in `remove`, so that odd writes have something to remove.
                 let (set, remove) = if number % 2 == 0 { (&set | &remove, BTreeSet::new()) } else { (set, remove) };
                 let add: Vec<Bytes> = (0..members).map(|member| Bytes::from(vec![member])).collect();
                 let gone: Vec<Bytes> = (members..3).map(|member| Bytes::from(vec![member])).collect();

@@ -1,7 +1,9 @@
-//! PURE. The change feed: what a log entry tells, and how far a reader has come.
+//! The change feed's logic: derives events from log entries, and tracks each reader's position.
 //!
-//! The shell in `api/feed` reads the log and the records; everything that it must
-//! decide is decided here, by functions of fragment, state and time alone.
+//! `api/feed` reads the log and the records, and leaves all decisions to the functions here. They depend only
+//! on a fragment, a session state and the time.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 mod additions;
 mod expiry;

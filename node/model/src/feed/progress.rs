@@ -1,33 +1,35 @@
-//! How far a reader has come in one partition.
+//! Tracks which log entries of one partition a change feed reader has received.
 
 use crate::session::{Dot, Origin, Retired, VersionVector};
 
-/// Numbers passed over that are remembered, in ranges; the oldest are forgotten first.
+/// The maximum number of skipped sequence number ranges to remember. The oldest range is dropped first.
 const HOLES_MAX: usize = 64;
 
-/// What an entry is to a reader.
+/// Whether a log entry should be delivered to a change feed reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Offer {
-    /// Its turn: tell it.
+    /// The entry is next in order. Deliver it.
     Next,
-    /// It was told.
+    /// The entry was already delivered.
     Known,
-    /// Something before it is missing, or lies further back in the log.
+    /// An earlier entry from the same origin must be delivered first. That entry is missing, or is further
+    /// back in the log.
     Early,
 }
 
-/// Up to which number everything of each origin has been told.
+/// A change feed reader's position in one partition: the last delivered sequence number of each origin.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     vector: VersionVector,
-    /// Origins that the reader is done with, and that `vector` omits.
+    /// The retired origins that the reader has finished with. `vector` omits them.
     retired: Retired,
-    /// Vacant numbers below: what was refused may come in a sound copy after all.
+    /// Inclusive ranges of sequence numbers that were skipped because the log had no entry for them. A valid
+    /// copy of a rejected entry may still arrive later.
     holes: Vec<(Origin, u64, u64)>,
 }
 
 impl Progress {
-    /// Continues after this vector and these retired origins.
+    /// Creates a position that resumes after the writes in `vector` and those of the `retired` origins.
     #[must_use]
     pub fn after(mut vector: VersionVector, retired: Retired) -> Self {
         if crate::injected_bug!(FeedBeginsTooLate) {
@@ -36,19 +38,19 @@ impl Progress {
         Self { vector, retired, holes: Vec::new() }
     }
 
-    /// What was told.
+    /// Returns the version vector of the entries that were delivered or skipped.
     #[must_use]
     pub fn vector(&self) -> &VersionVector {
         &self.vector
     }
 
-    /// The retired origins that the reader is done with.
+    /// Returns the retired origins that the reader has finished with.
     #[must_use]
     pub fn retired(&self) -> &Retired {
         &self.retired
     }
 
-    /// Whether everything that a version vector names was told.
+    /// Returns whether the reader has passed all writes in `wanted`.
     #[must_use]
     pub fn covers(&self, wanted: &VersionVector) -> bool {
         let is_told = |(origin, seq): (&Origin, &u64)| {
@@ -57,7 +59,8 @@ impl Progress {
         wanted.dots.iter().all(is_told)
     }
 
-    /// Forgets retired origins. Returns false if some of their entries were never told.
+    /// Stops tracking the retired origins in `floors`. Returns `false` if some of their entries were never
+    /// delivered.
     pub fn retire(&mut self, floors: &Retired) -> bool {
         let is_complete = self.retired.agrees(&self.vector, floors);
         self.retired.merge(floors);
@@ -66,7 +69,8 @@ impl Progress {
         is_complete
     }
 
-    /// Takes an entry that has just entered the log, if it is its turn.
+    /// Decides whether to deliver an entry that was just appended to the log, and if so, records it as
+    /// delivered.
     pub fn offer(&mut self, dot: Dot) -> Offer {
         let told = self.vector.get(&dot.origin);
         if self.retired.contains(dot.origin) {
@@ -83,8 +87,10 @@ impl Progress {
         }
     }
 
-    /// Takes an entry that was read from the log by vector: what lies before it is vacant.
-    /// False if it was told.
+    /// Advances to an entry that was read from the log during catch-up. Returns `false` if the reader has
+    /// already passed it.
+    ///
+    /// Any sequence numbers that this skips have no log entry, and are remembered as a gap.
     pub fn reach(&mut self, dot: Dot) -> bool {
         let told = self.vector.get(&dot.origin);
         if dot.seq <= told {
@@ -97,7 +103,8 @@ impl Progress {
         true
     }
 
-    /// Goes on after numbers that no entry has.
+    /// Skips the sequence numbers up to `last`, which have no log entries. An entry that arrives for one of
+    /// them later is still delivered.
     pub fn pass_over(&mut self, origin: Origin, last: u64) {
         let told = self.vector.get(&origin);
         if last > told {
@@ -106,7 +113,7 @@ impl Progress {
         }
     }
 
-    /// Goes on after numbers whose entries cannot be told.
+    /// Permanently skips the sequence numbers up to `last`, whose entries are no longer in the log.
     pub fn lose(&mut self, origin: Origin, last: u64) {
         if last > self.vector.get(&origin) {
             self.set(origin, last);
@@ -124,7 +131,7 @@ impl Progress {
         self.holes.push((origin, first, last));
     }
 
-    /// True if the dot was vacant; it no longer is.
+    /// Removes `dot` from the gap that contains it. Returns `false` if it is not in any gap.
     fn fill(&mut self, dot: Dot) -> bool {
         let is_in = |(origin, first, last): &(Origin, u64, u64)| {
             *origin == dot.origin && (*first..=*last).contains(&dot.seq)
@@ -179,9 +186,8 @@ mod tests {
     }
 
     proptest! {
-        /// Entries come in any order; what comes early is read by vector once its turn
-        /// has come. Wherever the reader is replaced by one that goes on from its
-        /// vector, each entry is told once, those of one origin in order.
+        /// Each entry is delivered exactly once and in order per origin, even if entries arrive out of order
+        /// and the reader is restarted from its vector at any point.
         #[test]
         fn each_entry_is_told_once_and_in_order(
             arrivals in Just((0u64..40).collect::<Vec<_>>()).prop_shuffle(),
@@ -197,7 +203,7 @@ mod tests {
                 if progress.offer(*arrival) == Offer::Next {
                     told.push(*arrival);
                 }
-                // What the log then holds without a hole.
+                // Catch up on the entries that are now contiguous in the log.
                 loop {
                     let next = |dot: &&Dot| dot.seq == progress.vector().get(&dot.origin) + 1;
                     let Some(next) = arrivals[..=number].iter().find(next) else { break };

@@ -1,4 +1,4 @@
-//! A layout: the replicas of each partition in each region.
+//! The layout, which lists the replicas of each partition in each region.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,88 +7,90 @@ use serde::{Deserialize, Serialize};
 use super::transition;
 use crate::session::{Partition, ReplicaId};
 
-/// A node as placement sees it.
+/// The properties of a node that determine which partitions it stores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LayoutNode {
-    /// The node.
+    /// The node's replica ID.
     pub replica: ReplicaId,
-    /// Its region.
+    /// The node's region.
     pub region: String,
-    /// Its share relative to other nodes of its region, from 1.
+    /// The node's share of the partitions, relative to the other nodes in its region. At least 1.
     pub weight: u32,
-    /// Its availability zone; empty if it has none.
+    /// The node's availability zone, or empty if it has none.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub zone: String,
 }
 
-/// The replicas of one partition: for each region, in order of preference.
+/// The replicas of one partition by region. Each list is in order of preference.
 pub type RegionReplicas = BTreeMap<String, Vec<ReplicaId>>;
 
-/// Which nodes hold which partitions.
+/// The assignment of partitions to nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Layout {
-    /// Of the replicas that serve; grows with each change of them.
+    /// The version of this layout. It increases whenever the serving replicas change.
     pub version: u64,
-    /// Partitions of sessions: a power of two.
+    /// The number of session partitions, which is a power of two.
     pub partition_count: u32,
-    /// Replicas of a partition in each region, at most.
+    /// The maximum number of replicas that a partition has in each region.
     pub replicas_per_region: u32,
-    /// Entry `i` is partition `i`, the last one the global partition: the replicas
-    /// that serve reads and coordinate writes.
+    /// The replicas that serve reads and coordinate writes, indexed by partition. The last element is the
+    /// global partition.
     pub partitions: Vec<RegionReplicas>,
-    /// The layout that takes over once its new replicas have synced; none if no change is under way.
+    /// The layout that takes over once its new replicas have synced. `None` unless rebalancing is in
+    /// progress.
     pub next: Option<NextLayout>,
 }
 
-/// A layout that does not serve yet.
+/// The target layout of a rebalancing, which does not serve reads yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NextLayout {
-    /// Grows with each change.
+    /// The version that the layout will have when it takes over.
     pub version: u64,
-    /// Entry `i` is partition `i`: the replicas that will serve.
+    /// The replicas that will serve, indexed by partition.
     pub partitions: Vec<RegionReplicas>,
-    /// Nodes that must still report that they hold what they will serve.
+    /// The nodes that have not yet reported that they have synced their partitions.
     pub unsynced: BTreeSet<ReplicaId>,
-    /// Entry `i` is partition `i`: those that serve and those that will.
+    /// The union of the current and next replicas, indexed by partition.
     writes: Vec<RegionReplicas>,
 }
 
 impl Layout {
-    /// The replicas that serve each partition of sessions.
+    /// Returns the serving replicas of each session partition, without the global partition.
     pub fn session_partitions(&self) -> impl Iterator<Item = &RegionReplicas> {
         let count = usize::try_from(self.partition_count).unwrap_or(usize::MAX);
         self.partitions.iter().take(count)
     }
 
-    /// The replicas of a partition that serve reads, or none if there is no such partition.
+    /// Returns the replicas that serve a partition's reads, or `None` if there is no such partition.
     #[must_use]
     pub fn read_replicas(&self, partition: Partition) -> Option<&RegionReplicas> {
         self.partitions.get(usize::from(partition.0))
     }
 
-    /// The replicas of a partition that must receive writes: those that serve,
-    /// and during a change also those that will.
+    /// Returns the replicas that must receive a partition's writes. During rebalancing, these include the
+    /// replicas of the next layout.
     #[must_use]
     pub fn write_replicas(&self, partition: Partition) -> Option<&RegionReplicas> {
         let partitions = self.next.as_ref().map_or(&self.partitions, |next| &next.writes);
         partitions.get(usize::from(partition.0))
     }
 
-    /// The sets of replicas in each of which a quorum counts: those that serve,
-    /// and during a change also those that will (a joint quorum, as in Raft's
-    /// joint consensus).
+    /// Returns the replica sets that must each reach a quorum: the current replicas, and during rebalancing
+    /// also the next ones.
+    ///
+    /// This is a joint quorum, as in Raft's joint consensus.
     pub fn quorum_sets(&self, partition: Partition) -> impl Iterator<Item = &RegionReplicas> {
         let next = self.next.as_ref().and_then(|next| next.partitions.get(usize::from(partition.0)));
         self.read_replicas(partition).into_iter().chain(next)
     }
 
-    /// The newest layout that is known: the next one, or this if no change is under way.
+    /// Returns the version of the next layout during rebalancing, and the current version otherwise.
     #[must_use]
     pub fn newest_version(&self) -> u64 {
         self.next.as_ref().map_or(self.version, |next| next.version)
     }
 
-    /// Begins a change: `next` takes over once all nodes have synced that must.
+    /// Starts rebalancing to `next`, which takes over once all required nodes have synced.
     #[must_use]
     pub fn toward(mut self, next: Self) -> Self {
         let pairs = || self.partitions.iter().zip(&next.partitions);
@@ -98,7 +100,7 @@ impl Layout {
         self
     }
 
-    /// Takes nodes that are fenced out of the replicas that serve.
+    /// Removes the nodes that `fenced` selects from the serving replicas.
     pub fn fence(&mut self, fenced: impl Fn(ReplicaId) -> bool) {
         for replicas in self.partitions.iter_mut().flat_map(BTreeMap::values_mut) {
             replicas.retain(|replica| !fenced(*replica));
@@ -108,9 +110,10 @@ impl Layout {
         }
     }
 
-    /// The partitions that a node must sync before the next layout takes over,
-    /// each with the groups of replicas it may sync from: a majority of one group
-    /// is enough. Empty unless a change is under way that the node takes part in.
+    /// Returns the partitions that `node` must sync before the next layout can take over.
+    ///
+    /// Each partition maps to the replica groups that the node may sync from. A majority of any one group is
+    /// enough. The result is empty if the node has nothing left to sync.
     #[must_use]
     pub fn to_sync(&self, node: ReplicaId, region: &str) -> BTreeMap<Partition, Vec<Vec<ReplicaId>>> {
         let next = self.next.iter().filter(|next| next.unsynced.contains(&node));

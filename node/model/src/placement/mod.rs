@@ -1,6 +1,7 @@
-//! PURE. Which nodes hold which partitions: weighted rendezvous hashing over a
-//! region's active nodes (Thaler and Ravishankar, 1998; weights by Schindelhauer
-//! and Schomaker, 2005).
+//! Assigns partitions to the active nodes of each region by weighted rendezvous hashing (Thaler and
+//! Ravishankar, 1998; weights by Schindelhauer and Schomaker, 2005).
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 mod layout;
 mod moves;

@@ -1,22 +1,23 @@
-//! What a change of the layout moves.
+//! Computes which partitions move between two layouts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Layout, RegionReplicas};
 use crate::session::{Partition, ReplicaId};
 
-/// A partition whose replicas change.
+/// A change to the replicas of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// The partition.
+    /// The partition that moves.
     pub partition: Partition,
-    /// Who must fetch it.
+    /// The nodes that become replicas, and must fetch the partition.
     pub gaining: BTreeSet<ReplicaId>,
-    /// Who will no longer hold it.
+    /// The nodes that stop being replicas.
     pub leaving: BTreeSet<ReplicaId>,
 }
 
-/// The fewest replicas of any partition of sessions in each region that has some.
+/// Returns the lowest replica count of any session partition, by region. Regions without replicas are
+/// omitted.
 #[must_use]
 pub fn fewest_replicas(layout: &Layout) -> BTreeMap<String, usize> {
     let mut fewest = BTreeMap::new();
@@ -28,7 +29,7 @@ pub fn fewest_replicas(layout: &Layout) -> BTreeMap<String, usize> {
 }
 
 impl Layout {
-    /// How the replicas that serve change once `next` takes over, by partition.
+    /// Returns the replica changes from this layout to `next`, with one element per affected partition.
     #[must_use]
     pub fn moves_to(&self, next: &Self) -> Vec<Move> {
         let replicas =
@@ -67,7 +68,7 @@ mod tests {
         let moves = three.moves_to(&two);
         assert_eq!(moves.len(), three.partitions.iter().filter(|partition| held(partition)).count());
         assert!(moves.iter().all(|moved| moved.leaving == BTreeSet::from([ReplicaId(3)])));
-        // The global partition is on all nodes already.
+        // All nodes already store the global partition, so no node gains it.
         let last = moves.last().unwrap();
         assert_eq!((last.partition, last.gaining.len()), (Partition(8), 0));
         assert!(moves[..moves.len() - 1].iter().all(|moved| moved.gaining.len() == 1));

@@ -1,24 +1,25 @@
-//! From one layout to the next without losing what was acknowledged.
+//! Decides which nodes must sync so that a layout change loses no acknowledged write.
 //!
-//! A write that was acknowledged before a change is held by a majority `W` of a
-//! region's old replicas. It must be met by every majority of the new ones. A
-//! node that has synced from a majority of the old replicas has met `W`. So it is
-//! enough that those sync which are new, as long as so many old ones stay that no
-//! majority of the new replicas fits beside `W`; otherwise those that stay must
-//! sync as well.
+//! A write that was acknowledged before the change is stored on a majority `W` of a region's old replicas.
+//! Every majority of the new replicas must include a node that has the write. A node that syncs from a
+//! majority of the old replicas gets the write, because that majority intersects `W`.
+//!
+//! It is usually enough for the added replicas to sync. However, if the old replicas outside `W` could form a
+//! majority of the new replicas, the replicas that stay must sync too.
 
 use std::collections::BTreeSet;
 
 use super::RegionReplicas;
 use crate::session::ReplicaId;
 
-/// The smallest number of replicas of which two sets always meet.
+/// Returns the quorum size for `replicas` replicas: the smallest size at which any two subsets intersect.
 #[must_use]
 pub fn majority(replicas: usize) -> usize {
     replicas / 2 + 1
 }
 
-/// The nodes that must hold what a partition's replicas hold before it may go over to `next`.
+/// Returns the nodes that must sync a partition before it can switch from the `current` to the `next`
+/// replicas.
 pub(super) fn must_sync(current: &RegionReplicas, next: &RegionReplicas) -> BTreeSet<ReplicaId> {
     let mut nodes = BTreeSet::new();
     if current.values().all(Vec::is_empty) {
@@ -26,13 +27,16 @@ pub(super) fn must_sync(current: &RegionReplicas, next: &RegionReplicas) -> BTre
     }
     for (region, replicas) in next {
         let old = current.get(region).map_or(&[][..], Vec::as_slice);
+        // If an old and a new majority can be disjoint within the old replicas, a new quorum could miss an
+        // acknowledged write. The replicas that stay must then sync too.
         let all = majority(old.len()) + majority(replicas.len()) <= old.len();
         nodes.extend(replicas.iter().filter(|replica| all || !old.contains(replica)));
     }
     nodes
 }
 
-/// Old and new replicas of a partition; the old ones first in each region.
+/// Returns the union of a partition's current and next replicas. In each region, the current replicas come
+/// first.
 pub(super) fn union(current: &RegionReplicas, next: &RegionReplicas) -> RegionReplicas {
     let mut union = current.clone();
     for (region, replicas) in next {
@@ -43,12 +47,12 @@ pub(super) fn union(current: &RegionReplicas, next: &RegionReplicas) -> RegionRe
     union
 }
 
-/// The groups of replicas that a node of `region` may sync from.
+/// Returns the replica groups that a node in `region` may sync a partition from.
 ///
-/// Its own region's, because acknowledgements and quorum reads within a region
-/// meet only there. A region without any replica has promised nothing of its
-/// own: what it must not miss was acknowledged by a majority in *each* region, so
-/// any one region will do, and a region that cannot be reached holds up nobody.
+/// If the region already has replicas, the node must use them, because only they are sure to have the writes
+/// that a local quorum acknowledged. A region without replicas has acknowledged nothing. It needs only the
+/// writes that a majority in *each* region acknowledged, so any one region is enough, and an unreachable
+/// region does not block the sync.
 pub(super) fn sources(current: &RegionReplicas, region: &str) -> Vec<Vec<ReplicaId>> {
     match current.get(region).filter(|own| !own.is_empty()) {
         Some(own) => vec![own.clone()],

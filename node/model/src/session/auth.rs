@@ -1,4 +1,4 @@
-//! Who a session belongs to.
+//! A session's login: the principal that it belongs to, and how that principal authenticated.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,33 +8,34 @@ use bytes::Bytes;
 use super::register::{Register, Write};
 use super::{Stamp, VersionVector};
 
-/// One login, always replaced as a whole: merges never mix two identities.
+/// A session's login. It is always replaced as a whole, so a merge never mixes two identities.
 #[derive(Clone, PartialEq, Eq, Default)]
 pub struct AuthBlock {
-    /// The application's name for the person or machine. Empty: anonymous.
+    /// The application's name for the user or machine. Empty for an anonymous session.
     pub principal: Arc<str>,
-    /// Assurance level, from 0 (anonymous) upwards.
+    /// The assurance level. 0 means anonymous, and higher levels mean stronger authentication.
     pub level: u32,
-    /// How the principal proved itself (RFC 8176).
+    /// The authentication methods that the principal used (RFC 8176).
     pub methods: Vec<Arc<str>>,
-    /// When, in milliseconds since the Unix epoch.
+    /// The time of authentication, in milliseconds since the Unix epoch.
     pub auth_time_ms: u64,
-    /// Roles in this session.
+    /// The principal's application-defined roles in this session.
     pub roles: Vec<Arc<str>>,
-    /// The application's secret against cross-site request forgery.
+    /// The application's secret for protection against cross-site request forgery (CSRF).
     pub csrf_secret: Bytes,
-    /// The principal's revocation vector at login.
+    /// The principal's revocation vector at the time of the login. A global logout that it does not cover
+    /// ends the session.
     pub epoch_seen: VersionVector,
 }
 
 impl fmt::Debug for AuthBlock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Names, roles and the secret are the user's: they must not reach a log.
+        // Names, roles and the secret are user data, so they must not be logged.
         f.debug_struct("AuthBlock").field("level", &self.level).finish_non_exhaustive()
     }
 }
 
-/// An [`AuthBlock`] that borrows from its record.
+/// An [`AuthBlock`] that borrows its strings from the encoded record.
 pub struct AuthView<'a> {
     pub principal: &'a str,
     pub level: u32,
@@ -74,7 +75,8 @@ impl<'a> From<&'a AuthBlock> for AuthView<'a> {
 }
 
 impl Register<AuthBlock> {
-    /// The login that holds: among concurrent ones the lowest privilege, then the lowest stamp.
+    /// Returns the login that is in effect. Among concurrent logins, the lowest assurance level wins, and
+    /// then the earliest timestamp.
     #[must_use]
     pub fn lowest_privilege(&self) -> Option<&Write<AuthBlock>> {
         self.writes().iter().min_by_key(|write| privilege(write))
@@ -82,6 +84,6 @@ impl Register<AuthBlock> {
 }
 
 fn privilege(write: &Write<AuthBlock>) -> (Option<u32>, Stamp) {
-    // A removed login is below level 0: `None` sorts first.
+    // `None` sorts first, so a removed login ranks below level 0.
     (write.value.as_ref().map(|auth| auth.level), write.stamp())
 }

@@ -1,34 +1,38 @@
-//! What is settled when a session is created.
+//! The metadata that is fixed when a session is created.
 
 use std::sync::Arc;
 
 use super::{Generation, Stamp};
 
-/// Immutable; every fragment repeats it, so that any late copy carries its own end.
+/// The metadata that is fixed when a session is created.
 ///
-/// Replicas of one session hold equal births. Merge takes the lesser of each
-/// part all the same, so that a deadline can never grow.
+/// Every fragment repeats it, so even a delayed fragment carries the session's deadline. All replicas of a
+/// session should have the same values. A merge still takes the minimum of each field, so that a deadline can
+/// never be extended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Birth {
-    /// The namespace the session belongs to.
+    /// The namespace that the session belongs to.
     pub namespace: Arc<str>,
-    /// When and by whom it was created.
+    /// The timestamp and origin of the session's creation.
     pub created: Stamp,
-    /// When it ends whatever happens, in milliseconds since the Unix epoch.
+    /// The time at which the session expires even if it is in use, in milliseconds since the Unix epoch.
     pub absolute_deadline_ms: u64,
-    /// How long it may lie idle, in milliseconds, unless that is changed later.
+    /// The initial idle timeout, in milliseconds. A later write can override it.
     pub idle_timeout_ms: u64,
-    /// Which content of a reusable key this is.
+    /// The generation of a Redis key, which increases when the key is deleted or recreated.
     pub generation: Generation,
-    /// Two bits that the creator of a generation may set; the Redis front end stores the logout rule here, for
-    /// statistics. Always 0 without a generation.
+    /// Two bits that the creator of a generation may set. The Redis front end stores the logout rule here,
+    /// for statistics. Always 0 if the record has no generation.
     pub tag: u8,
 }
 
 impl Birth {
-    /// Joins two copies of one generation: the lesser of each part.
+    /// Merges another copy from the same generation by taking the minimum of each field.
+    ///
+    /// If a Redis key was created twice concurrently, the later creation wins as a whole instead.
     pub fn merge(&mut self, other: Self) {
-        // Regions may create the same key concurrently. The later creation supplies the TTL, as it does the value.
+        // Regions may create the same key concurrently. The later creation supplies the value, so it also
+        // supplies the TTL.
         if self.generation != Generation::NONE && self.created != other.created {
             if other.created > self.created {
                 *self = other;

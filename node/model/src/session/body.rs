@@ -12,35 +12,36 @@ use super::rotation::Rotation;
 use super::stamp::Stamp;
 use super::value::{Name, Value};
 
-/// The content of a live session, or of a fragment: only what changed.
+/// The content of a live session. In a fragment, it contains only what changed.
 ///
-/// Each part merges by itself, and absent means "not known here", never "removed".
+/// Each field merges independently. An absent entry means "unknown to this copy", never "removed".
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Body {
-    /// The last use, in milliseconds since the Unix epoch: a maximum. 0 in a fragment that moves nothing.
+    /// The time of the last touch, in milliseconds since the Unix epoch. A merge keeps the maximum. It is 0
+    /// in a fragment without a touch.
     pub last_seen_ms: u64,
-    /// The idle time-out, in milliseconds, if it was changed since the birth.
+    /// The idle timeout in milliseconds, if it was changed after the session's creation.
     pub idle_timeout_ms: Register<u64>,
-    /// When and by whom it was ended for lying idle: the first by stamp. Nothing but the
-    /// last use is left then.
+    /// The timestamp of the earliest lapse, the write that drops an idle session's content. If it is set,
+    /// only `last_seen_ms` remains.
     pub lapsed: Option<Stamp>,
-    /// Rotations of the id. Resolve them by [`Register::current`].
+    /// The rotations of the session ID. [`Register::current`] returns the winning one.
     pub ids: Register<Rotation>,
-    /// Uses of ids that had been replaced.
+    /// The latest attempts to use a session ID that a rotation had invalidated.
     pub replays: Replays,
-    /// The login. Resolve it by [`Register::lowest_privilege`].
+    /// The session's login. [`Register::lowest_privilege`] returns the winning one.
     pub auth: Register<AuthBlock>,
-    /// Attributes. A removed one stays as a removal until the session ends.
+    /// The attributes by name. A removed attribute leaves a tombstone until the session ends.
     pub attributes: BTreeMap<Name, Register<Value>>,
-    /// Counters.
+    /// The counters by name.
     pub counters: BTreeMap<Name, Counter>,
-    /// Sets.
+    /// The sets by name.
     pub sets: BTreeMap<Name, Members>,
 }
 
 impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Names and members are the user's: only their numbers may reach a log.
+        // Names and members are user data, so they must not be logged.
         f.debug_struct("Body")
             .field("last_seen_ms", &self.last_seen_ms)
             .field("idle_timeout_ms", &self.idle_timeout_ms)
@@ -56,13 +57,14 @@ impl fmt::Debug for Body {
 }
 
 impl Body {
-    /// What is left of one that lay idle since `last_seen_ms` for so long that it was ended.
+    /// Returns the body of a lapsed session, which keeps only the time of the last touch and the timestamp of
+    /// the lapse.
     #[must_use]
     pub fn lapsed(last_seen_ms: u64, lapsed: Stamp) -> Self {
         Self { last_seen_ms, lapsed: Some(lapsed), ..Self::default() }
     }
 
-    /// Joins another copy, part by part.
+    /// Merges another copy into this one, field by field.
     pub fn merge(&mut self, other: Self) {
         if crate::injected_bug!(LastSeenGoesBack) && other.last_seen_ms > 0 {
             self.last_seen_ms = other.last_seen_ms;
@@ -71,6 +73,8 @@ impl Body {
             self.ids = Register::default();
         }
         self.last_seen_ms = self.last_seen_ms.max(other.last_seen_ms);
+        // A lapse wins over all content, including writes that arrive after it. Keeping the earliest lapse
+        // makes the result independent of the merge order.
         if let Some(lapsed) = self.lapsed.into_iter().chain(other.lapsed).min() {
             *self = Self::lapsed(self.last_seen_ms, lapsed);
             return;

@@ -1,4 +1,4 @@
-//! A counter that replicas add to without meeting: a PN-counter.
+//! A PN-counter, which replicas can increment and decrement without coordination.
 
 use std::collections::BTreeSet;
 
@@ -6,22 +6,23 @@ use crdts::{CmRDT, CvRDT, Dot, PNCounter, pncounter};
 
 use super::Origin;
 
-/// The most that one origin may add to or subtract from one counter.
+/// The maximum total that one origin may add to a counter. The same limit applies to the total that it
+/// subtracts.
 pub const AMOUNT_MAX: u64 = i64::MAX as u64;
 
-/// The amount would carry an origin's share of a counter beyond 2^63 - 1.
+/// The error for a change that would take an origin's total increments or decrements above 2^63 - 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("one node's increments to a counter may total at most {AMOUNT_MAX}, and so may its decrements")]
 pub struct CounterFull;
 
-/// What one origin contributed to a counter.
+/// One origin's contribution to a counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Share {
-    /// The contributor.
+    /// The origin that made the increments and decrements.
     pub origin: Origin,
-    /// The sum of what it added.
+    /// The total of the origin's increments.
     pub added: u64,
-    /// The sum of what it subtracted.
+    /// The total of the origin's decrements.
     pub subtracted: u64,
 }
 
@@ -31,22 +32,24 @@ impl Share {
     }
 }
 
-/// A counter: a [`crdts::PNCounter`] that can also list its shares.
+/// A [`crdts::PNCounter`] that can also list each origin's contribution.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counter {
     crdt: PNCounter<Origin>,
-    // The crate keeps its actors to itself.
+    // `PNCounter` does not expose its actors, so they are tracked here.
     origins: BTreeSet<Origin>,
 }
 
 impl Counter {
-    /// The fragment that adds `amount` (subtracts, if negative) on behalf of `origin`.
+    /// Returns the fragment that adds `amount` on behalf of `origin`. A negative amount subtracts.
     ///
-    /// It holds the origin's new share alone; merge it to apply it.
+    /// The fragment contains only the origin's new share. Merge it into the counter to apply it.
     ///
     /// # Errors
-    /// [`CounterFull`] if the origin's share has no room for it.
+    /// Returns [`CounterFull`] if the origin's total would exceed `AMOUNT_MAX`.
     pub fn add(&self, origin: Origin, amount: i64) -> Result<Self, CounterFull> {
+        // The fragment carries the origin's running total, not the increment, so merging it twice or out of
+        // order is harmless.
         let mut share = self.share(origin);
         if crate::injected_bug!(CounterSendsTheStep) {
             share = Share { origin, added: 0, subtracted: 0 };
@@ -62,24 +65,24 @@ impl Counter {
         Ok(fragment)
     }
 
-    /// The sum of all shares, kept within `i64`.
+    /// Returns the sum of all shares, clamped to the range of `i64`.
     #[must_use]
     pub fn value(&self) -> i64 {
         clamp(self.shares().map(|share| share.sum()).sum())
     }
 
-    /// Joins another copy: the greater of each share.
+    /// Merges another copy into this one, keeping the higher totals of each origin.
     pub fn merge(&mut self, other: Self) {
         self.crdt.merge(other.crdt);
         self.origins.extend(other.origins);
     }
 
-    /// The shares, in ascending order of their origins.
+    /// Returns each origin's share, sorted by origin.
     pub fn shares(&self) -> impl ExactSizeIterator<Item = Share> + '_ {
         self.origins.iter().map(|&origin| self.share(origin))
     }
 
-    /// Sets a share that was not there. An empty one changes nothing.
+    /// Adds the share of an origin that the counter does not have yet. An empty share is ignored.
     pub(crate) fn insert(&mut self, share: Share) {
         let Share { origin, added, subtracted } = share;
         for (counter, dir) in [(added, pncounter::Dir::Pos), (subtracted, pncounter::Dir::Neg)] {
@@ -91,7 +94,8 @@ impl Counter {
     }
 
     fn share(&self, origin: Origin) -> Share {
-        // `inc` and `dec` name the next step without taking it. Shares end at 2^63 - 1, so it exists.
+        // `inc` and `dec` return the next operation without applying it, so the current total is one less.
+        // Totals are at most 2^63 - 1, so this cannot overflow.
         Share {
             origin,
             added: self.crdt.inc(origin).dot.counter - 1,
@@ -100,7 +104,7 @@ impl Counter {
     }
 }
 
-/// A sum of shares as users see it.
+/// Clamps a sum of shares to the `i64` value that clients see.
 pub(crate) fn clamp(sum: i128) -> i64 {
     i64::try_from(sum).unwrap_or(if sum < 0 { i64::MIN } else { i64::MAX })
 }

@@ -1,10 +1,10 @@
-//! Who wrote what, and how far a replica has read.
+//! Identifiers for nodes and writes, and version vectors that summarize sets of writes.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Names a node for ever: allotted once by the membership, never used again. 0 is never allotted.
+/// A node's permanent ID. The cluster assigns each ID only once, and never assigns 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ReplicaId(pub u16);
@@ -15,27 +15,26 @@ impl fmt::Display for ReplicaId {
     }
 }
 
-/// One start of one node.
+/// The identity under which a node accepts writes. Every restart creates a new origin.
 ///
-/// The incarnation is advanced and synced to disk before the first write after
-/// each start. So a crash that forgets unsynced writes can never number new
-/// writes like forgotten ones that peers already hold.
+/// After each start, the node increases its incarnation and syncs it to disk before the first write. A crash
+/// may lose unsynced writes that peers already have, but new writes can therefore never reuse their IDs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Origin {
-    /// The node.
+    /// The node's replica ID.
     pub replica: ReplicaId,
-    /// Which of its starts, from 1.
+    /// A number that increases each time the node starts. At least 1.
     pub incarnation: u32,
 }
 
-/// Names one write: the `seq`-th of `origin` in the session's partition, from 1, without holes.
+/// The unique ID of a write within a partition: its origin and sequence number.
 ///
-/// The partition is not repeated here because every dot stands beside a key.
+/// The partition is not stored here, because a dot is always accompanied by a session key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Dot {
-    /// Who wrote it.
+    /// The origin that accepted the write.
     pub origin: Origin,
-    /// Its number.
+    /// The write's sequence number. Each origin numbers its writes in a partition consecutively from 1.
     pub seq: u64,
 }
 
@@ -45,12 +44,12 @@ impl From<Dot> for crdts::Dot<Origin> {
     }
 }
 
-/// Names this write and those before it.
+/// Creates a vector that covers this write and all earlier writes of the same origin.
 impl From<Dot> for VersionVector {
     fn from(dot: Dot) -> Self {
         crdts::Dot::from(dot).into()
     }
 }
 
-/// For each origin the number up to which everything is held.
+/// A summary of a set of writes: for each origin, the sequence number up to which all writes are included.
 pub type VersionVector = crdts::VClock<Origin>;

@@ -1,62 +1,65 @@
-//! Log out everywhere: one write that ends every session of a principal.
+//! Global logout: one write that ends every session of a principal.
 
 use bytes::Bytes;
 use crdts::{CmRDT, CvRDT};
 
 use super::{DecodeError, DecodeLimits, Dot, SessionView, VersionVector};
 
-/// The set in a principal's record that has a member for each logout everywhere. The dots of all of them are the
-/// principal's revocation vector.
+/// The name of the set in a principal's record that has one member per global logout. The dots of its members
+/// form the principal's revocation vector.
 pub(crate) const LOGOUTS: &str = "logouts";
-/// The set of its sessions that were ended one by one: the key, then the reason.
+/// The name of the set of a principal's individually ended sessions. Each member is a session key followed by
+/// the reason.
 pub(crate) const ENDED: &str = "ended";
 
-/// Whether a principal's record ends sessions, one by one or all. Nothing else of the record is read.
+/// Returns whether a principal's record contains a global logout or an individually ended session, without
+/// decoding its content.
 pub fn ends_any(record: &Bytes, limits: &DecodeLimits) -> Result<bool, DecodeError> {
     SessionView::open(record, limits)?.has_set(&[ENDED, LOGOUTS])
 }
 
-/// A principal's revocation vector: the "log out everywhere" writes so far.
+/// A principal's revocation vector, which covers all of its global logouts so far.
 ///
-/// A session remembers the vector at its login and is valid only if what it
-/// remembers covers the current one. So it also ends sessions that the writer
-/// had not seen, and logins that raced it.
+/// A login stores a copy of the vector, and the session is valid only while that copy covers the current
+/// vector. A global logout therefore also ends concurrent logins, and sessions that its writer had not
+/// received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PrincipalEpoch {
     vector: VersionVector,
 }
 
 impl PrincipalEpoch {
-    /// An epoch from its vector.
+    /// Creates an epoch from a revocation vector.
     #[must_use]
     pub fn new(vector: VersionVector) -> Self {
         Self { vector }
     }
 
-    /// What a login remembers.
+    /// Returns the revocation vector, which a new login stores.
     #[must_use]
     pub fn vector(&self) -> &VersionVector {
         &self.vector
     }
 
-    /// Ends every session whose login has not seen this write.
+    /// Records the global logout `dot`, which ends every session whose login had not seen it.
     pub fn advance(&mut self, dot: Dot) {
         self.vector.apply(dot.into());
     }
 
-    /// Joins another copy.
+    /// Merges another copy into this one.
     pub fn merge(&mut self, other: Self) {
         self.vector.merge(other.vector);
     }
 
-    /// True if a login that remembers `epoch_seen` is still valid.
+    /// Returns whether a login that stored `epoch_seen` has seen all global logouts, and is therefore still
+    /// valid.
     #[must_use]
     pub fn covers(&self, epoch_seen: &VersionVector) -> bool {
         covers(epoch_seen, &self.vector)
     }
 }
 
-/// True if every dot of `needed` is within `held`.
+/// Returns whether `vector` includes every write in `needed`.
 #[must_use]
 pub fn covers(held: &VersionVector, needed: &VersionVector) -> bool {
     needed.dots.iter().all(|(origin, &seq)| held.get(origin) >= seq)

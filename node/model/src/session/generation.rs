@@ -1,67 +1,79 @@
-//! Generations let one record serve a Redis key that is deleted and written again without limit.
+//! Generations, which let one record store a Redis key that is deleted and recreated any number of times.
 //!
-//! A higher generation wins whole, and equal generations merge field by field. A delete raises the epoch to its own
-//! timestamp, so it beats every write that had not seen it, whatever that write's timestamp.
+//! A higher generation replaces a lower one completely, and equal generations merge field by field. A delete
+//! raises the epoch to its own timestamp, so it wins over every write that had not seen it, regardless of
+//! that write's timestamp.
+//!
+//! A recreated key gets an epoch no lower than the *horizon*, a time 60 to 90 days in the past. It therefore
+//! wins over old records that some replicas have already garbage-collected.
 
 use super::hlc::from_wall_ms;
 use super::limits::DAY_MS;
 use super::retention::RETENTION_MS;
 
-/// The horizon advances in steps of this length, so that regions that create the same key concurrently agree on it.
+/// The interval at which the garbage collection horizon advances, in milliseconds. It is long so that regions
+/// that create the same key concurrently almost always use the same horizon.
 const HORIZON_STEP_MS: u64 = 30 * DAY_MS;
 const HORIZON_STEP: u64 = HORIZON_STEP_MS << 16;
 
-/// Orders the successive contents of a key.
+/// The version of a Redis key, which increases when the key is deleted or recreated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Generation {
-    /// The timestamp of the latest delete that the writer had seen, or the collection horizon.
+    /// The HLC timestamp of the latest delete that the writer had seen, or of the garbage collection horizon.
     pub epoch: u64,
-    /// How often the content started over within the epoch. The tombstone of the delete itself has 0.
+    /// The number of times that the key's content was started afresh within the epoch. It is 0 for the
+    /// tombstone of a delete.
     pub renewal: u32,
 }
 
 impl Generation {
-    /// The generation of sessions created over gRPC, and of keys stored before format 6. Such a record is never reused.
+    /// The generation of sessions created over gRPC, and of keys stored before data format 6. Such a record
+    /// is never reused.
     pub const NONE: Self = Self { epoch: 0, renewal: 0 };
 
-    /// The generation of the tombstone that a delete with this timestamp leaves.
+    /// Returns the generation of the tombstone for a delete with the timestamp `hlc`.
     #[must_use]
     pub fn deleted(self, hlc: u64) -> Self {
+        // The epoch must increase even if this node's clock is behind the previous delete's timestamp.
         let epoch = hlc.max(self.epoch.saturating_add(1));
-        // A delete must not look like a horizon: `was_deleted_since` relies on the difference.
+        // Only horizons may be multiples of the step, because `was_deleted_since` uses that to tell them from
+        // deletes.
         Self { epoch: epoch + u64::from(epoch.is_multiple_of(HORIZON_STEP)), renewal: 0 }
     }
 
-    /// The next generation without a delete. It still loses to a delete that it has not seen.
+    /// Returns the next generation within the same epoch. It still loses to a concurrent delete.
     #[must_use]
     pub fn renewed(self) -> Self {
         Self { renewal: self.renewal.saturating_add(1), ..self }
     }
 
-    /// The generation of a key that is written while it is absent.
+    /// Returns the generation for a write to a key that does not currently exist.
     ///
-    /// Some replica may have collected this key's last record while another still stores it. The horizon is above the
-    /// epoch of every record that can have been collected, and at least 60 days below any recent delete.
+    /// One replica may have garbage-collected the key's last record while another still stores it. The new
+    /// epoch is therefore at least the horizon, which is above the epoch of every collected record, and at
+    /// least 60 days below any recent delete.
     #[must_use]
     pub fn recreated(self, now_ms: u64) -> Self {
         let horizon_ms = now_ms.saturating_sub(RETENTION_MS - HORIZON_STEP_MS);
         let epoch = from_wall_ms(horizon_ms - horizon_ms % HORIZON_STEP_MS);
-        // The last renewal carries into the epoch, so that no key is ever used up.
+        // On overflow, the renewal count carries into the epoch, so a key never runs out of generations.
         let next = if self.renewal == u32::MAX { self.deleted(0).renewed() } else { self.renewed() };
         next.max(Self { epoch, renewal: 1 })
     }
 
-    /// Whether a delete lies between an earlier generation and this one.
+    /// Returns whether the key was deleted between the `earlier` generation and this one.
     #[must_use]
     pub fn was_deleted_since(self, earlier: Self) -> bool {
         self.epoch > earlier.epoch && self.horizon_number().is_none()
     }
 
-    /// The number of the horizon that the epoch is, for a compact encoding. `None` if a delete set the epoch.
+    /// Returns the epoch as a number of horizon steps, for compact encoding. Returns `None` if a delete set
+    /// the epoch.
     pub(super) fn horizon_number(self) -> Option<u64> {
         self.epoch.is_multiple_of(HORIZON_STEP).then_some(self.epoch / HORIZON_STEP)
     }
 
+    /// Converts a number of horizon steps to an epoch. Returns `None` on overflow.
     pub(super) fn horizon_epoch(number: u64) -> Option<u64> {
         number.checked_mul(HORIZON_STEP)
     }

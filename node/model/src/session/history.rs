@@ -1,4 +1,5 @@
-//! Random histories: replicas that write, and fragments that arrive in any order, twice or never.
+//! Generates random histories, in which replicas write to one session, and fragments are reordered,
+//! duplicated or lost.
 
 #![allow(missing_docs, clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "test support")]
 
@@ -36,7 +37,7 @@ pub enum Change {
     Revoke,
 }
 
-/// What a history leaves behind.
+/// Simulated replicas of one session, with their states and all fragments that they have produced.
 #[derive(Debug)]
 pub struct World {
     pub(crate) states: Vec<Session>,
@@ -50,7 +51,7 @@ impl World {
     pub fn run(history: &[Event]) -> Self {
         let origins: Vec<_> = (1..).take(REPLICAS).map(|id| origin(id, 1)).collect();
         let mut world = Self {
-            // The creator is not the lowest of the origins.
+            // Use the middle origin as the creator, so that the origin table is not simply sorted.
             states: vec![Session::new(birth(origins[1])).fragment(Body::default()); REPLICAS],
             fragments: Vec::new(),
             origins,
@@ -63,7 +64,7 @@ impl World {
         world
     }
 
-    /// States and fragments alike.
+    /// Returns the state of every replica, followed by all fragments.
     pub fn all(&self) -> Vec<Session> {
         self.states.iter().chain(&self.fragments).cloned().collect()
     }
@@ -93,7 +94,7 @@ impl World {
     }
 }
 
-/// The fragment of a change; none if the session has ended.
+/// Returns the fragment for `change`, or `None` if the session was revoked or a counter would overflow.
 fn fragment(state: &Session, change: &Change, dot: Dot, hlc: u64) -> Option<Session> {
     let held = state.body()?;
     let mut body = Body::default();
@@ -165,7 +166,7 @@ pub fn history() -> impl Strategy<Value = Vec<Event>> {
     prop::collection::vec(event(change()), 0..40)
 }
 
-/// Without the end of the session, which would hide the other parts.
+/// Generates histories without revocations or lapses, which would discard the content under test.
 pub fn living_history() -> impl Strategy<Value = Vec<Event>> {
     prop::collection::vec(event(living_change()), 0..40)
 }

@@ -1,47 +1,50 @@
-//! The hybrid logical clock that stamps writes (Kulkarni et al., "Logical Physical Clocks", 2014).
+//! The hybrid logical clock (HLC) that timestamps writes (Kulkarni et al., "Logical Physical Clocks", 2014).
 
-/// A remote stamp is further ahead of the local wall clock than is allowed.
+/// The error for a remote timestamp that is too far ahead of the local wall clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("timestamp is {ahead_ms} ms ahead of the local clock, but the limit is {offset_max_ms} ms")]
 pub struct TooFarAhead {
-    /// How far ahead it is.
+    /// How far the timestamp is ahead of the wall clock, in milliseconds.
     pub ahead_ms: u64,
-    /// How far it may be.
+    /// The maximum allowed clock offset, in milliseconds.
     pub offset_max_ms: u64,
 }
 
-/// A hybrid logical clock: 48 bits of milliseconds since the Unix epoch, 16 of counter.
+/// A hybrid logical clock. Its timestamps have 48 bits of milliseconds since the Unix epoch, and a 16-bit
+/// counter.
 ///
-/// Pure: whoever owns it passes the wall time in.
+/// It never reads the system clock: the caller passes in the wall time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Hlc {
     last: u64,
 }
 
 impl Hlc {
-    /// A clock that never stamps at or below `last`, for example a mark saved before a restart.
+    /// Creates a clock whose timestamps are all greater than `last`, such as a high-water mark saved before a
+    /// restart.
     #[must_use]
     pub fn starting_after(last: u64) -> Self {
         Self { last }
     }
 
-    /// The highest stamp given or observed.
+    /// Returns the highest timestamp that the clock has issued or observed.
     #[must_use]
     pub fn last(&self) -> u64 {
         self.last
     }
 
-    /// A new stamp above all before it. A full counter carries into the milliseconds.
+    /// Returns a new timestamp that is greater than the last one. If the counter overflows, it carries into
+    /// the milliseconds.
     pub fn tick(&mut self, wall_ms: u64) -> u64 {
         self.last = from_wall_ms(wall_ms).max(self.last.saturating_add(1));
         self.last
     }
 
-    /// Takes note of a remote stamp, so that later local ones are above it.
+    /// Advances the clock to a remote timestamp, so that later local timestamps are greater.
     ///
     /// # Errors
-    /// [`TooFarAhead`], the clock unchanged, if the stamp is more than
-    /// `offset_max_ms` ahead of the wall: one broken clock must not drag all others along.
+    /// Returns [`TooFarAhead`] and leaves the clock unchanged if the timestamp is more than `offset_max_ms`
+    /// ahead of `wall_ms`. This keeps one faulty clock from advancing all others.
     pub fn observe(&mut self, remote: u64, wall_ms: u64, offset_max_ms: u64) -> Result<(), TooFarAhead> {
         let ahead_ms = (remote >> 16).saturating_sub(wall_ms);
         if ahead_ms > offset_max_ms && !crate::injected_bug!(FutureStampMovesClock) {
@@ -51,11 +54,15 @@ impl Hlc {
         Ok(())
     }
 
-    /// Goes back to a wall clock that peers have confirmed, if stamps were given out more than
-    /// `offset_max_ms` ahead of it, by a clock that was wrong. Peers hold such writes back until they are
-    /// due, and would hold back all later ones too. A write takes the place of what it had seen whatever
-    /// their stamps, which decide between concurrent ones alone; so what a peer holds of this node, and
-    /// this node lost with its memory before it made a later write, may win over that one.
+    /// Resets the clock to `wall_ms` if it is more than `offset_max_ms` ahead, which happens after the wall
+    /// clock was wrong. Peers must have confirmed `wall_ms`.
+    ///
+    /// Peers defer writes with future timestamps, so without the reset they would also defer all later writes
+    /// from this node.
+    ///
+    /// Timestamps decide only between concurrent writes, so a new write still replaces every write that it
+    /// has seen. However, if this node loses a future-dated write in a crash while a peer keeps it, that
+    /// write can win over the node's later writes.
     pub fn leave_future(&mut self, wall_ms: u64, offset_max_ms: u64) {
         if (self.last >> 16).saturating_sub(wall_ms) > offset_max_ms {
             self.last = from_wall_ms(wall_ms);
@@ -63,7 +70,7 @@ impl Hlc {
     }
 }
 
-/// The lowest stamp of a millisecond; times beyond 48 bits stop at the last one.
+/// Returns the lowest HLC timestamp in the millisecond `wall_ms`. Times that exceed 48 bits are clamped.
 #[must_use]
 pub fn from_wall_ms(wall_ms: u64) -> u64 {
     wall_ms.min((1 << 48) - 1) << 16

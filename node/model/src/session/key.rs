@@ -1,4 +1,4 @@
-//! Where a session lives: a keyed hash of its id.
+//! Session keys, which are keyed hashes of session IDs, and their mapping to partitions.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -8,28 +8,29 @@ use blake3::hazmat::{ContextKey, HasherExt, hash_derive_key_context};
 use bytes::BufMut;
 use smallvec::SmallVec;
 
-/// A slice of the key space; placement works on these.
+/// A shard of the key space. Partitions are the unit of placement and replication.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Partition(pub u16);
 
 impl Partition {
-    /// The global partition, which every node holds, beside `count` partitions of sessions.
+    /// Returns the global partition, which every node stores. It follows the `count` session partitions.
     #[must_use]
     pub fn global(count: u32) -> Self {
         Self(u16::try_from(count).unwrap_or(u16::MAX))
     }
 }
 
-/// Stands for a session wherever it is stored, indexed or sent between nodes.
+/// A session key, which identifies a session in storage, in indexes and in messages between nodes.
 ///
-/// The first two bytes come from a public hash of namespace and id, so that a
-/// client library can find the partition; the other fourteen from a keyed hash,
-/// so that nothing on a disk or on a wire between nodes leads back to an id.
+/// The first two bytes are an unkeyed hash of the namespace and session ID, so that a client library can find
+/// the partition. The other 14 bytes are a keyed hash, so that the ID cannot be recovered from disks or
+/// network traffic.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Key(pub [u8; 16]);
 
 impl Ord for Key {
-    /// The order of the bytes, without a call of `memcmp` for each step of a search.
+    /// Compares keys in byte order. Comparing them as integers avoids a `memcmp` call in each step of a
+    /// search.
     fn cmp(&self, other: &Self) -> Ordering {
         u128::from_be_bytes(self.0).cmp(&u128::from_be_bytes(other.0))
     }
@@ -41,19 +42,20 @@ impl PartialOrd for Key {
     }
 }
 
-/// What is hashed. Short input takes less time in one piece than through a hasher.
+/// A buffer for the bytes to hash. Hashing a short input in one call is faster than streaming it through a
+/// hasher.
 type Input = SmallVec<[u8; 128]>;
 
 const LOCATOR_CONTEXT: &str = "sojourn 2026-11 session locator v1";
 
-/// The context takes a hash of its own, which is the same for all sessions.
+/// The BLAKE3 context key for locators. It is cached because deriving it costs an extra hash.
 static LOCATOR_KEY: LazyLock<ContextKey> = LazyLock::new(|| hash_derive_key_context(LOCATOR_CONTEXT));
 
-/// The first two bytes of keys of the global partition; no session has them.
+/// The first two bytes of every key in the global partition. No session key starts with them.
 const GLOBAL: [u8; 2] = [0xff; 2];
 
 impl Key {
-    /// Derives the key of a session.
+    /// Derives a session key from the namespace and the session ID.
     #[must_use]
     pub fn derive(secret: &[u8; 32], namespace: &str, session_id: &str) -> Self {
         Self::derive_from_bytes(secret, namespace, session_id.as_bytes())
@@ -69,18 +71,19 @@ impl Key {
         Self(key)
     }
 
-    /// Derives the key of a record of the global partition. The `kind` keeps
-    /// records of different kinds apart whose parts are the same.
+    /// Derives the key of a record in the global partition. `kind` distinguishes different types of record
+    /// that have the same `parts`.
     #[must_use]
     pub fn global(secret: &[u8; 32], kind: &str, parts: &[&str]) -> Self {
         let mut key = [0; 16];
         key[..2].copy_from_slice(&GLOBAL);
         let parts = std::iter::once(&kind).chain(parts);
-        // Requests of logged-in sessions derive these keys. Filling a sized buffer is much faster than extending a `SmallVec`.
+        // This runs for requests of logged-in sessions. Filling a presized buffer is much faster than
+        // extending a `SmallVec`.
         let mut input = Input::from_elem(0, parts.clone().map(|part| size_of::<u64>() + part.len()).sum());
         let mut rest = &mut input[..];
         for part in parts {
-            // With its length, so that no two lists of parts are the same bytes.
+            // The length prefix keeps different lists of parts from producing the same input.
             rest.put_u64(part.len() as u64);
             rest.put_slice(part.as_bytes());
         }
@@ -88,8 +91,9 @@ impl Key {
         Self(key)
     }
 
-    /// The partition, of `count` (a power of two, at most 32 768) and the global one:
-    /// the key's leading bits.
+    /// Returns the key's partition, which is given by its leading bits.
+    ///
+    /// `count` is the number of session partitions: a power of two, at most 32,768.
     #[must_use]
     pub fn partition(&self, count: u32) -> Partition {
         if self.0[..2] == GLOBAL {
@@ -101,10 +105,12 @@ impl Key {
     }
 }
 
+/// Returns the first two bytes of a session key, which select its partition.
 fn locator(input: &[u8]) -> [u8; 2] {
     let hash = blake3::Hasher::new_from_context_key(&LOCATOR_KEY).update(input).finalize();
     match [hash.as_bytes()[0], hash.as_bytes()[1]] {
-        // In the same partition, whatever their number.
+        // This prefix is reserved. With at most 32,768 partitions, flipping the last bit does not change the
+        // partition.
         GLOBAL => [0xff, 0xfe],
         locator => locator,
     }
@@ -112,7 +118,7 @@ fn locator(input: &[u8]) -> [u8; 2] {
 
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Enough to tell records apart in a log, too little to name one.
+        // Two bytes are enough to distinguish records in a log, but too few to identify a session.
         write!(f, "Key({:02x}{:02x}..)", self.0[0], self.0[1])
     }
 }

@@ -1,43 +1,43 @@
-//! What a session may hold and how long it may live.
+//! Limits on the size and lifetime of sessions.
 
 use serde::{Deserialize, Serialize};
 
-/// Limits on sessions, checked when they are written. All sizes are in bytes.
+/// Limits on sessions, which are checked on every write. All sizes are in bytes.
 ///
-/// They bound what one replica writes. Concurrent writes at several replicas
-/// may merge into more, which [`super::DecodeLimits`] bounds in turn.
+/// They limit what one replica writes. Concurrent writes on several replicas can merge into a larger session,
+/// which [`super::DecodeLimits`] limits in turn.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct SessionLimits {
-    /// Attributes of a session, removed ones included. Default: 256.
+    /// The maximum number of attributes per session, including removed ones. Default: 256.
     pub attributes_max: usize,
-    /// A name of an attribute, counter or set. Default: 128.
+    /// The maximum length of an attribute, counter or set name, in bytes. Default: 128.
     pub name_bytes_max: usize,
-    /// An attribute's value. Default: 64 KiB.
+    /// The maximum size of an attribute value. Default: 64 KiB.
     pub value_bytes_max: usize,
-    /// A session as it is encoded, so also its metadata. Default: 256 KiB.
+    /// The maximum size of an encoded session, including its metadata. Default: 256 KiB.
     pub session_bytes_max: usize,
-    /// Counters of a session. Default: 64.
+    /// The maximum number of counters per session. Default: 64.
     pub counters_max: usize,
-    /// Sets of a session. Default: 64.
+    /// The maximum number of sets per session. Default: 64.
     pub sets_max: usize,
-    /// Members of a set, removed ones included. Default: 1 024.
+    /// The maximum number of members per set, including removed ones. Default: 1,024.
     pub set_members_max: usize,
-    /// A member of a set. Default: 256.
+    /// The maximum size of a set member, in bytes. Default: 256.
     pub member_bytes_max: usize,
-    /// An auth block: principal, methods, roles and secret together. Default: 4 KiB.
+    /// The maximum combined size of a login's principal, methods, roles and CSRF secret. Default: 4 KiB.
     pub auth_bytes_max: usize,
-    /// The shortest idle time-out, in milliseconds. Default: one second.
+    /// The shortest allowed idle timeout, in milliseconds. Default: 1 second.
     pub idle_timeout_ms_min: u64,
-    /// The idle time-out if none is asked for, in milliseconds. Default: 30 minutes.
+    /// The idle timeout for requests that do not specify one, in milliseconds. Default: 30 minutes.
     pub idle_timeout_ms_default: u64,
-    /// The longest idle time-out, in milliseconds. Default: 90 days.
+    /// The longest allowed idle timeout, in milliseconds. Default: 90 days.
     pub idle_timeout_ms_max: u64,
-    /// The shortest absolute time-out, in milliseconds. Default: one second.
+    /// The shortest allowed absolute timeout, in milliseconds. Default: 1 second.
     pub absolute_timeout_ms_min: u64,
-    /// The absolute time-out if none is asked for, in milliseconds. Default: 12 hours.
+    /// The absolute timeout for requests that do not specify one, in milliseconds. Default: 12 hours.
     pub absolute_timeout_ms_default: u64,
-    /// The longest absolute time-out, in milliseconds. Default: 90 days.
+    /// The longest allowed absolute timeout, in milliseconds. Default: 90 days.
     pub absolute_timeout_ms_max: u64,
 }
 
@@ -68,8 +68,8 @@ impl Default for SessionLimits {
 }
 
 impl SessionLimits {
-    /// What a record of the global partition may hold: policies do not end, and a
-    /// principal may have many sessions.
+    /// Returns the limits for records in the global partition. They are higher because policies never expire,
+    /// and a principal can have many sessions.
     #[must_use]
     pub fn global() -> Self {
         const FOR_EVER_MS: u64 = 1_000 * 365 * DAY_MS;
@@ -84,46 +84,50 @@ impl SessionLimits {
 }
 
 impl SessionLimits {
-    /// The idle time-out nearest to the one wanted that is allowed, in milliseconds.
+    /// Clamps an idle timeout to the allowed range, in milliseconds.
     #[must_use]
     pub fn nearest_idle_timeout_ms(&self, wanted_ms: u64) -> u64 {
-        // A policy may allow less than the least that this node would.
+        // A policy can lower the maximum below the node's minimum. The maximum must then win, and `clamp`
+        // would panic.
         wanted_ms.max(self.idle_timeout_ms_min).min(self.idle_timeout_ms_max)
     }
 
-    /// The absolute time-out nearest to the one wanted that is allowed, in milliseconds.
+    /// Clamps an absolute timeout to the allowed range, in milliseconds.
     #[must_use]
     pub fn nearest_absolute_timeout_ms(&self, wanted_ms: u64) -> u64 {
         wanted_ms.max(self.absolute_timeout_ms_min).min(self.absolute_timeout_ms_max)
     }
 }
 
-/// Limits that cannot be used.
+/// The error for a session limit that is configured out of range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field} is {actual}; it must be from {min} to {max}")]
 pub struct LimitsError {
-    /// The setting.
+    /// The name of the setting.
     pub field: &'static str,
-    /// Its value.
+    /// The rejected value.
     pub actual: u64,
-    /// The least that is allowed.
+    /// The lowest allowed value.
     pub min: u64,
-    /// The most that is allowed.
+    /// The highest allowed value.
     pub max: u64,
 }
 
-/// The longest session that may be configured: a quarter of what is decoded at most.
+/// The highest allowed value of `session_bytes_max`. It is a quarter of the default decode limit, which
+/// leaves room for merges.
 const SESSION_BYTES_CEILING: u64 = 1 << 20;
 
-/// The longest time-out that may be configured, in milliseconds: 100 days. What is
-/// remembered of a principal must outlive all sessions, so it decides for how long that is.
+/// The longest timeout that can be configured, in milliseconds (100 days).
+///
+/// A principal's logouts must outlive its sessions, so this value also determines how long principal records
+/// are kept.
 pub const TIMEOUT_MS_CEILING: u64 = 100 * DAY_MS;
 
 impl SessionLimits {
-    /// Checks that the limits fit each other and what a node can hold.
+    /// Checks that the limits are consistent with each other, and within the ranges that a node supports.
     ///
     /// # Errors
-    /// [`LimitsError`] names the first setting that is out of range, and the range.
+    /// Returns a [`LimitsError`] for the first setting that is out of range.
     pub fn validate(&self) -> Result<(), LimitsError> {
         let session_bytes = self.session_bytes_max as u64;
         within("session_bytes_max", session_bytes, 1_024, SESSION_BYTES_CEILING)?;

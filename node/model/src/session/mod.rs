@@ -1,6 +1,8 @@
-//! PURE. What a session is, as a CRDT: one `merge`, no clock, no I/O.
+//! The session CRDT, with its merge function and encoding.
 //!
-//! See docs/internals/sessions.md for the model and `laws` for what is proven of it.
+//! See `docs/internals/sessions.md` for the data model, and `laws` for its property tests.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 pub mod auth;
 pub mod birth;

@@ -1,4 +1,4 @@
-//! Whether one member is in a set: an observed-remove set of at most one element.
+//! Set membership, tracked with one observed-remove set per member.
 
 use std::collections::BTreeMap;
 
@@ -7,20 +7,21 @@ use crdts::{CmRDT, CvRDT, Orswot, orswot};
 
 use super::{Dot, Origin, VersionVector};
 
-/// The members of a set that were ever added, with their presence.
+/// Every member that was ever added to a set, and whether it is still present.
 pub type Members = BTreeMap<Bytes, Presence>;
 
-/// The presence of one member of a set.
+/// The CRDT that tracks whether one member is in a set.
 ///
-/// Each member has its own [`crdts::Orswot`], so that a fragment can carry the
-/// changed members alone: a shared clock would make the others look removed.
+/// Each member has its own [`crdts::Orswot`], so a fragment can contain only the changed members. With one
+/// shared clock, the omitted members would appear to be removed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Presence {
     crdt: Orswot<(), Origin>,
 }
 
 impl Presence {
-    /// The member's state after it was added; also the fragment to send. The dot must be new.
+    /// Returns the member's state after an addition, which is also the fragment to replicate. `dot` must not
+    /// have been used before.
     #[must_use]
     pub fn add(&self, dot: Dot) -> Self {
         let mut added = self.clone();
@@ -28,7 +29,8 @@ impl Presence {
         added
     }
 
-    /// The member's state after the additions seen here were removed; also the fragment to send.
+    /// Returns the member's state after removing all additions seen so far, which is also the fragment to
+    /// replicate.
     #[must_use]
     pub fn remove(&self) -> Self {
         let mut removed = self.clone();
@@ -37,13 +39,13 @@ impl Presence {
         removed
     }
 
-    /// True if the member is in the set: an addition that no removal had seen is left.
+    /// Returns whether the member is in the set, which means that at least one addition has not been removed.
     #[must_use]
     pub fn is_present(&self) -> bool {
         self.crdt.contains(&()).val
     }
 
-    /// Joins another copy: an addition wins over removals that had not seen it.
+    /// Merges another copy into this one. An addition wins over a concurrent removal.
     pub fn merge(&mut self, other: Self) {
         if crate::injected_bug!(RemovalBeatsUnseenAdd) && !other.is_present() {
             *self = self.remove();
@@ -51,14 +53,17 @@ impl Presence {
         self.crdt.merge(other.crdt);
     }
 
-    /// Every addition known: all, and those that are still in force.
+    /// Returns two version vectors: one of all known additions, and one of the additions that have not been
+    /// removed.
     pub(crate) fn clocks(&self) -> (VersionVector, VersionVector) {
         let read = self.crdt.contains(&());
         (read.add_clock, read.rm_clock)
     }
 
-    /// Takes note of an addition, in force or already removed.
+    /// Records the addition `dot`. If `is_active` is false, the addition is recorded as already removed.
     pub(crate) fn insert(&mut self, dot: Dot, in_force: bool) {
+        // An `Add` without members advances only the clock, which is how an ORSWOT represents a removed
+        // addition.
         let members = if in_force { vec![()] } else { Vec::new() };
         self.crdt.apply(orswot::Op::Add { dot: dot.into(), members });
     }

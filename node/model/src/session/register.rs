@@ -1,31 +1,31 @@
-//! A multi-value register: concurrent writes stay side by side until the next write.
+//! A multi-value register, which keeps all concurrent writes until a later write replaces them.
 
 use crdts::{CmRDT, CvRDT, MVReg, mvreg};
 
 use super::{Dot, Origin, Stamp, VersionVector};
 
-/// One write of a register.
+/// One write to a register, with its causal context.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write<T> {
-    /// Names the write.
+    /// The unique ID of the write.
     pub dot: Dot,
-    /// Its time; with the dot's origin, its stamp.
+    /// The HLC timestamp of the write.
     pub hlc: u64,
-    /// The writes of other origins that it had seen. What it had seen of its own
-    /// origin is every dot up to its own.
+    /// The causal context: the writes from other origins that this write had seen. All earlier writes from
+    /// its own origin are implied.
     pub seen: VersionVector,
-    /// The value, or none if the write removed it.
+    /// The written value, or `None` for a removal.
     pub value: Option<T>,
 }
 
 impl<T> Write<T> {
-    /// Decides between concurrent writes.
+    /// Returns the timestamp that orders this write among concurrent writes.
     #[must_use]
     pub fn stamp(&self) -> Stamp {
         Stamp { hlc: self.hlc, origin: self.dot.origin }
     }
 
-    /// Everything it supersedes, and itself.
+    /// Returns the version vector that covers this write and all writes that it had seen.
     #[must_use]
     pub fn clock(&self) -> VersionVector {
         let mut clock = self.seen.clone();
@@ -38,7 +38,7 @@ impl<T> Write<T> {
         dot.seq <= last
     }
 
-    /// Whether its clock is above that of another write.
+    /// Returns whether this write causally follows `other`, which means that its clock is strictly greater.
     fn supersedes(&self, other: &Self) -> bool {
         !other.covers(self.dot)
             && self.covers(other.dot)
@@ -50,10 +50,10 @@ impl<T> Write<T> {
     }
 }
 
-/// A register over `Option<T>`; `None` is a removal that must reach other replicas.
+/// A multi-value register of `Option<T>`. `None` is a tombstone, which replicates a removal.
 ///
-/// The joins are those of [`crdts::MVReg`]. Between them the writes are kept in
-/// canonical order, so that equal registers compare and encode alike.
+/// Merges follow [`crdts::MVReg`]. The writes are kept in canonical order, so that equal registers compare
+/// equal and have the same encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Register<T> {
     writes: Vec<Write<T>>,
@@ -66,21 +66,23 @@ impl<T> Default for Register<T> {
 }
 
 impl<T: Clone + PartialEq> Register<T> {
-    /// The register after a write that has seen all of this one.
+    /// Returns the register after a new write that replaces all current writes.
     ///
-    /// It holds that write alone, so it is also the fragment to send. The dot
-    /// must be new: above every dot of its origin that was used before.
+    /// The result contains only the new write, so it is also the fragment to replicate. `dot` must be higher
+    /// than every earlier dot of its origin.
     #[must_use]
     pub fn write(&self, dot: Dot, hlc: u64, value: Option<T>) -> Self {
         let mut seen = VersionVector::new();
         for write in &self.writes {
             seen.merge(write.clock());
         }
+        // The dot already implies all earlier writes of its origin, and the canonical encoding requires
+        // `seen` to omit them.
         seen.dots.remove(&dot.origin);
         Self { writes: vec![Write { dot, hlc, seen, value }] }
     }
 
-    /// Joins another copy: writes that the other side's writes had seen give way.
+    /// Merges another copy into this one. A write is dropped if a write in either copy supersedes it.
     pub fn merge(&mut self, other: Self) {
         if self.writes == other.writes || other.writes.is_empty() {
             return;
@@ -89,14 +91,15 @@ impl<T: Clone + PartialEq> Register<T> {
             *self = other;
             return;
         }
-        // Most writes had seen all that is here, and the join comes to the same.
+        // Fast path: most incoming writes supersede all local ones, and the full merge would give the same
+        // result.
         match &other.writes[..] {
             [newest] if self.writes.iter().all(|mine| newest.supersedes(mine)) => *self = other,
             _ => self.join(other),
         }
     }
 
-    /// Merges by the join of the CRDT, whatever the two copies hold.
+    /// Merges another copy through `MVReg`, without the fast paths of `merge`.
     pub(crate) fn join(&mut self, other: Self) {
         let races =
             |theirs: &Write<T>| self.writes.iter().any(|mine| mine.clock().concurrent(&theirs.clock()));
@@ -111,31 +114,33 @@ impl<T: Clone + PartialEq> Register<T> {
 }
 
 impl<T> Register<T> {
-    /// The concurrent writes, in ascending order of their dots.
+    /// Returns the concurrent writes, sorted by dot.
     #[must_use]
     pub fn writes(&self) -> &[Write<T>] {
         &self.writes
     }
 
-    /// True if nothing was ever written.
+    /// Returns whether the register has never been written.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.writes.is_empty()
     }
 
-    /// The write that holds: a value beats a removal, then the highest stamp wins.
+    /// Returns the winning write. A value wins over a concurrent removal, and otherwise the highest timestamp
+    /// wins.
     #[must_use]
     pub fn winner(&self) -> Option<&Write<T>> {
         self.writes.iter().max_by_key(|write| (write.value.is_some(), write.stamp()))
     }
 
-    /// The value that holds, if there is one.
+    /// Returns the value of the winning write, or `None` if the register is empty or its value was removed.
     #[must_use]
     pub fn value(&self) -> Option<&T> {
         self.winner().and_then(|write| write.value.as_ref())
     }
 
-    /// Rebuilds a register from writes in canonical order; none if they are not, or not concurrent.
+    /// Builds a register from its writes. Returns `None` unless they are in canonical order and pairwise
+    /// concurrent.
     pub(crate) fn from_writes(writes: Vec<Write<T>>) -> Option<Self> {
         let ascending = writes.windows(2).all(|pair| pair[0].order() < pair[1].order());
         let concurrent = || {
@@ -149,7 +154,7 @@ impl<T> Register<T> {
 fn into_crdt<T: Clone>(writes: Vec<Write<T>>) -> MVReg<Write<T>, Origin> {
     let mut register = MVReg::default();
     for write in writes {
-        // Concurrent writes do not displace each other, so this rebuilds exactly what was read.
+        // Concurrent writes do not replace each other, so this rebuilds exactly the same register.
         register.apply(mvreg::Op::Put { clock: write.clock(), val: write });
     }
     register

@@ -1,8 +1,8 @@
-//! A session under other names for those who wrote it.
+//! Renames the origins in a session that is imported from another cluster.
 //!
-//! Another cluster allots the same replica ids, and its starts may have the same
-//! numbers. Merged as they are, its dots would hide writes of this cluster that are
-//! yet to be made. So what comes from elsewhere gets origins that no node has.
+//! Clusters assign the same replica IDs, and their incarnations can also match. If imported dots were merged
+//! unchanged, they could hide future writes of this cluster. Imported sessions therefore get *foreign*
+//! origins, which no node has.
 
 use std::collections::BTreeMap;
 
@@ -14,20 +14,23 @@ use super::{
     VersionVector, Write,
 };
 
-/// The lowest replica id that is never allotted: these name writers of other clusters.
+/// The lowest foreign replica ID. IDs from this value up are never assigned to nodes, and identify writers in
+/// other clusters.
 pub const FOREIGN_REPLICA_MIN: u16 = 0x8000;
 
 const FOREIGN_CONTEXT: &str = "sojourn 2026-11 foreign origin v1";
 
 impl Origin {
-    /// Whether it wrote in another cluster.
+    /// Returns whether this origin identifies a writer in another cluster.
     #[must_use]
     pub fn is_foreign(self) -> bool {
         self.replica.0 >= FOREIGN_REPLICA_MIN
     }
 
-    /// The name here of a writer of another cluster: the same one each time. One that was
-    /// foreign there too keeps its name, whichever way it came.
+    /// Maps an origin from the cluster identified by `lineage` to a foreign origin.
+    ///
+    /// The mapping is deterministic. An origin that is already foreign stays the same, regardless of which
+    /// cluster it was imported from.
     #[must_use]
     pub fn of_cluster(self, lineage: &[u8; 16]) -> Self {
         if self.is_foreign() {
@@ -45,7 +48,8 @@ impl Origin {
 }
 
 impl Session {
-    /// The same session with its writers renamed; none if two of them got one name.
+    /// Returns this session with `map_origin` applied to all of its origins, or `None` if two origins
+    /// collide.
     #[must_use]
     pub fn renamed(mut self, name: &dyn Fn(Origin) -> Origin) -> Option<Self> {
         self.birth.created = stamp(self.birth.created, name);
@@ -120,6 +124,7 @@ fn register<T: Clone + PartialEq>(
         Some(Write { dot, hlc: write.hlc, seen: vector(&write.seen, name)?, value })
     };
     let mut writes: Vec<Write<T>> = of.writes().iter().map(renamed).collect::<Option<_>>()?;
+    // Renaming changes the order of the origins, so the canonical order must be restored.
     writes.sort_by(|a, b| (a.dot, &a.seen.dots).cmp(&(b.dot, &b.seen.dots)));
     Register::from_writes(writes)
 }
@@ -136,6 +141,7 @@ fn counter(of: &Counter, name: &dyn Fn(Origin) -> Origin) -> Option<Counter> {
 fn members(of: &Members, name: &dyn Fn(Origin) -> Origin) -> Option<Members> {
     each(of, |presence| {
         let (additions, in_force) = presence.clocks();
+        // The result is unused: this only checks that no two origins collide.
         vector(&additions, name)?;
         let mut renamed = Presence::default();
         for (&origin, &seq) in &additions.dots {

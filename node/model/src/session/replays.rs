@@ -1,46 +1,48 @@
-//! Uses of ids that had been replaced, for the audit.
+//! Records replays for auditing. A replay is an attempt to use a session ID that a rotation has invalidated.
 
 use super::{Dot, ReplicaId, Stamp};
 
-/// Marks that are kept, the newest.
+/// The maximum number of replays that a session records. The newest are kept.
 pub const REPLAYS_MAX: usize = 8;
 
-/// A node marks a session at most once in so long, in milliseconds.
+/// The minimum interval between two replays that one node records for a session, in milliseconds.
 pub const REPLAY_INTERVAL_MS: u64 = 60_000;
 
-/// A replica was shown an id that was no longer accepted.
+/// One attempt to use a session ID that a rotation has invalidated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Replay {
-    /// When.
+    /// The HLC timestamp of the attempt.
     pub hlc: u64,
-    /// The write that says so.
+    /// The write that recorded the attempt.
     pub dot: Dot,
 }
 
-/// The newest marks of a session. To keep the highest of a union is a join.
+/// The newest replays of a session. A merge keeps the newest entries of the union, so replicas converge.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replays {
-    /// Ascending.
+    /// The recorded replays, oldest first.
     marks: Vec<Replay>,
 }
 
 impl Replays {
-    /// One more mark: the fragment to send.
+    /// Returns the fragment that records one replay.
     #[must_use]
     pub fn mark(dot: Dot, stamp: Stamp) -> Self {
         Self { marks: vec![Replay { hlc: stamp.hlc, dot }] }
     }
 
-    /// Whether a replica may mark the session at `now_ms`, in milliseconds since the Unix epoch.
+    /// Returns whether the rate limit allows `replica` to record another replay at `now_ms`, in milliseconds
+    /// since the Unix epoch.
     #[must_use]
     pub fn is_due(&self, replica: ReplicaId, now_ms: u64) -> bool {
         let is_fresh = |mark: &&Replay| now_ms.saturating_sub(mark.hlc >> 16) < REPLAY_INTERVAL_MS;
         let fresh = self.marks.iter().filter(is_fresh);
-        // Where there is room for no more, fresh marks push out fresh ones.
+        // If the list is full of recent replays, this node's own may have been pushed out. Waiting keeps
+        // nodes from displacing each other's entries indefinitely.
         fresh.clone().count() < REPLAYS_MAX && fresh.clone().all(|mark| mark.dot.origin.replica != replica)
     }
 
-    /// Joins another copy.
+    /// Merges another copy into this one, keeping the newest `REPLAYS_MAX` replays.
     pub fn merge(&mut self, other: Self) {
         if other.marks.is_empty() {
             return;
@@ -52,19 +54,20 @@ impl Replays {
         self.marks.drain(..surplus);
     }
 
-    /// The marks, oldest first.
+    /// Returns the recorded replays, oldest first.
     #[must_use]
     pub fn marks(&self) -> &[Replay] {
         &self.marks
     }
 
-    /// True if no replaced id was used.
+    /// Returns whether no replay has been recorded.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.marks.is_empty()
     }
 
-    /// Rebuilds marks in canonical order; none if they are not, or too many.
+    /// Builds the list from decoded replays. Returns `None` if they are empty, too many, or not in canonical
+    /// order.
     pub(crate) fn from_marks(marks: Vec<Replay>) -> Option<Self> {
         let ascending = marks.windows(2).all(|pair| pair[0] < pair[1]);
         (ascending && (1..=REPLAYS_MAX).contains(&marks.len())).then_some(Self { marks })

@@ -1,9 +1,9 @@
-//! How long a record is kept.
+//! Decides how long a record is kept before it is garbage-collected.
 //!
-//! Most sessions have an absolute deadline within 100 days, and their records stay until then. An *open-ended* session
-//! lives for as long as it is used, as a key of Redis does. Its absolute deadline is a century away, so its record goes
-//! [`RETENTION_MS`] after its last use or its revocation, and not before it has expired. By then every replica has the
-//! tombstone, unless it was unreachable for all that time.
+//! Most sessions have an absolute deadline within 100 days, and their records are kept until then. An
+//! *open-ended* session lives for as long as it is used, like a Redis key. Its absolute deadline is a century
+//! away, so its record is deleted [`RETENTION_MS`] after its last touch or its revocation, but never before
+//! it expires. By then, every replica has the tombstone, unless it was unreachable for that whole time.
 
 use super::limits::DAY_MS;
 use super::{Generation, Root, Session, SessionLimits};
@@ -11,30 +11,38 @@ use super::{Generation, Root, Session, SessionLimits};
 /// The absolute timeout that marks a session as open-ended, and the idle timeout that marks a key as having no TTL.
 pub const OPEN_ENDED_MS: u64 = 100 * 365 * DAY_MS;
 
+/// How long the record of an open-ended session or Redis key is kept after its last touch or revocation, in
+/// milliseconds.
 pub const RETENTION_MS: u64 = 90 * DAY_MS;
 
-/// The time of the creation is a stamp, which may be ahead of the clock that the deadline was reckoned by.
+/// Returns whether a session's absolute timeout marks it as open-ended.
+///
+/// The comparison is approximate, because the creation timestamp can be ahead of the wall clock from which
+/// the deadline was computed.
 pub fn is_open_ended(created_ms: u64, absolute_deadline_ms: u64) -> bool {
     absolute_deadline_ms.saturating_sub(created_ms).abs_diff(OPEN_ENDED_MS) < OPEN_ENDED_MS / 2
 }
 
 impl SessionLimits {
-    /// False where an operator has shortened the longest life, or lengthened the longest idle time-out.
+    /// Returns whether these limits allow open-ended sessions. They do not if the maximum absolute timeout is
+    /// below `RETENTION_MS`, or the maximum idle timeout is above it.
     pub fn allow_open_end(&self) -> bool {
         (self.idle_timeout_ms_max..=self.absolute_timeout_ms_max).contains(&RETENTION_MS)
     }
 }
 
 impl Session {
-    /// Until when its record is kept and its id is taken, in milliseconds since the Unix epoch.
+    /// Returns the time until which the record is kept and its ID cannot be reused, in milliseconds since the
+    /// Unix epoch.
     pub fn retained_until_ms(&self) -> u64 {
         let deadline_ms = self.birth.absolute_deadline_ms;
         let created_ms = self.birth.created.wall_ms();
-        // Whatever its deadline, a generation stays until the horizon has passed its epoch.
+        // A record with a generation must be kept until the horizon has passed its epoch, regardless of its
+        // deadline.
         if self.birth.generation == Generation::NONE && !is_open_ended(created_ms, deadline_ms) {
             return deadline_ms;
         }
-        // A fragment does not contain the last use.
+        // A partial record may lack the last touch, so the retention period cannot be counted from it.
         if !self.complete {
             return deadline_ms.max(created_ms.saturating_add(RETENTION_MS));
         }

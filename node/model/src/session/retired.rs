@@ -1,56 +1,58 @@
-//! Retired origins: earlier starts of nodes whose writes every replica of a partition has.
+//! Retired origins: past incarnations of nodes whose writes have reached every replica of a partition.
 //!
-//! Version vectors omit them. In their place a vector has one entry, [`Origin::RETIRED`], that counts all their writes.
-//! So a replica that lacks them, such as one restored from an old snapshot, still covers no vector that includes them.
+//! Version vectors omit retired origins. Instead, a vector has a single entry, [`Origin::RETIRED`], that
+//! counts all of their writes. A replica that lacks these writes, such as one restored from an old snapshot,
+//! therefore still does not cover a vector that includes them.
 
 use std::collections::BTreeMap;
 
 use super::{Origin, ReplicaId, VersionVector};
 
 impl Origin {
-    /// Stands for all retired origins in a version vector. No node has the replica ID 0.
+    /// The placeholder for all retired origins in a version vector. No node has the replica ID 0.
     pub const RETIRED: Self = Self { replica: ReplicaId(0), incarnation: 0 };
 }
 
-/// The retired starts of one node.
+/// The incarnation up to which one node's origins are retired, and the number of their writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Floor {
-    /// This incarnation and all lower ones are retired.
+    /// The highest retired incarnation. All lower ones are retired too.
     pub incarnation: u32,
-    /// How many log entries they wrote in the partition.
+    /// The total number of log entries that the retired incarnations wrote in the partition.
     pub entries: u64,
 }
 
-/// The retired origins of one partition.
+/// The retired origins of one partition, stored as one floor per node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Retired(BTreeMap<ReplicaId, Floor>);
 
 impl Retired {
-    /// Whether nothing is retired.
+    /// Returns whether no origin is retired.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether an origin is retired.
+    /// Returns whether `origin` is retired.
     #[must_use]
     pub fn contains(&self, origin: Origin) -> bool {
         self.0.get(&origin.replica).is_some_and(|floor| origin.incarnation <= floor.incarnation)
     }
 
-    /// The floor of a node; zero if none of its starts is retired.
+    /// Returns a node's retirement floor, which is zero if none of its incarnations is retired.
     #[must_use]
     pub fn floor(&self, replica: ReplicaId) -> Floor {
         self.0.get(&replica).copied().unwrap_or_default()
     }
 
-    /// The value of [`Origin::RETIRED`].
+    /// Returns the total number of log entries from retired origins. Version vectors store this number under
+    /// [`Origin::RETIRED`].
     #[must_use]
     pub fn entries(&self) -> u64 {
         self.0.values().fold(0, |sum, floor| sum.saturating_add(floor.entries))
     }
 
-    /// Keeps the higher floor of each node.
+    /// Merges another copy into this one, keeping the higher floor of each node.
     pub fn merge(&mut self, other: &Self) {
         for (replica, floor) in &other.0 {
             let held = self.0.entry(*replica).or_default();
@@ -58,16 +60,19 @@ impl Retired {
         }
     }
 
-    /// Forgets the floor of a node.
+    /// Removes a node's retirement floor.
     pub fn remove(&mut self, replica: ReplicaId) {
         self.0.remove(&replica);
     }
 
-    /// These floors after also retiring the origins of `vector` that `is_over` selects. It must select the lowest
-    /// incarnations of a node.
+    /// Returns a copy that also retires the origins in `vector` that `should_retire` selects.
+    ///
+    /// If `should_retire` selects an incarnation, it must also select all lower incarnations of the same
+    /// node.
     #[must_use]
     pub fn extended(&self, vector: &VersionVector, is_over: impl Fn(Origin) -> bool) -> Self {
         let mut extended = self.clone();
+        // The vector is sorted by origin, so each node's floor ends at its highest selected incarnation.
         for (origin, seq) in &vector.dots {
             if *origin != Origin::RETIRED && !self.contains(*origin) && is_over(*origin) {
                 let floor = extended.0.entry(origin.replica).or_default();
@@ -78,16 +83,19 @@ impl Retired {
         extended
     }
 
-    /// Whether a holder of these floors and of `vector` has exactly the entries that `proposed` retires.
+    /// Returns whether a replica with these floors and the version vector `vector` has exactly the entries
+    /// that `proposed` retires.
     #[must_use]
     pub fn agrees(&self, vector: &VersionVector, proposed: &Self) -> bool {
         let own = self.extended(vector, |origin| proposed.contains(origin));
+        // A local floor above the proposed one means that the proposal is outdated, which is not a
+        // disagreement.
         proposed.0.iter().all(|(replica, floor)| {
             self.floor(*replica).incarnation > floor.incarnation || own.floor(*replica) == *floor
         })
     }
 
-    /// The floors in the shape of a vector, so that the encodings of vectors serve them too.
+    /// Converts the floors to a version vector, so that they can use the same encodings.
     #[must_use]
     pub fn to_vector(&self) -> VersionVector {
         let dot = |(replica, floor): (&ReplicaId, &Floor)| {
@@ -96,7 +104,7 @@ impl Retired {
         VersionVector { dots: self.0.iter().map(dot).collect() }
     }
 
-    /// The inverse of [`Self::to_vector`].
+    /// Restores the floors from the result of [`Self::to_vector`].
     #[must_use]
     pub fn from_vector(vector: &VersionVector) -> Self {
         let dots = vector.dots.iter().filter(|(origin, _)| origin.replica != Origin::RETIRED.replica);

@@ -1,28 +1,28 @@
-//! The end of a session.
+//! The revocation (logout) of a session.
 
 use std::sync::Arc;
 
 use super::{Dot, Stamp};
 
-/// A session's end: it beats every other state and is never taken back.
+/// The tombstone of a revoked session. It wins over all live states, and is permanent.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Revocation {
-    /// When and by whom.
+    /// The timestamp and origin of the revoking write.
     pub stamp: Stamp,
-    /// The number of the write: whoever holds that write holds this end.
+    /// The sequence number of the revoking write. Any replica that has that write also has this revocation.
     pub seq: u64,
-    /// Why, for audit.
+    /// The reason for the revocation, for auditing.
     pub reason: Arc<str>,
 }
 
 impl Revocation {
-    /// The write that ended the session.
+    /// Returns the dot of the write that revoked the session.
     #[must_use]
     pub fn dot(&self) -> Dot {
         Dot { origin: self.stamp.origin, seq: self.seq }
     }
 
-    /// Joins two: the first by stamp stays.
+    /// Merges another revocation of the same session, keeping the one with the earlier timestamp.
     pub fn merge(&mut self, other: Self) {
         if other < *self {
             *self = other;

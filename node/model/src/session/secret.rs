@@ -1,47 +1,49 @@
-//! The secret part of an id that was rotated.
+//! The secret part of a rotated session ID.
 //!
-//! A session's record and key stay for life. Its first id finds it; an id that came by a
-//! rotation is the first id and, behind a separator, a secret of 128 bits.
+//! A session keeps its record and key for its whole lifetime, and its first ID locates the record. A rotated
+//! ID consists of the first ID, a separator and a 128-bit secret.
 
 use std::fmt;
 
 use subtle::ConstantTimeEq;
 
-/// Bytes of a secret.
+/// The length of a rotation secret, in bytes.
 pub const SECRET_BYTES: usize = 16;
 
-/// Separates the first ID of a session from the secret of a rotation. No first ID contains it: it is not in base64url,
-/// and adopted IDs must not contain it.
+/// The character between the first ID and the secret in a rotated session ID. A first ID never contains it:
+/// it is not in the base64url alphabet, and adopted IDs must not use it.
 pub const SEPARATOR: char = '~';
 
-/// Whether all characters are visible ASCII, and none is the separator, which is the last of these.
+/// Returns whether `id` consists only of visible ASCII characters other than the separator, which is the
+/// highest visible character.
 pub fn has_id_characters(id: &[u8]) -> bool {
-    // Without an early end, many bytes are checked at a time.
+    // Unlike `all`, a fold does not exit early, so the compiler can vectorize it.
     id.iter().fold(true, |valid, byte| valid & (b'!'..SEPARATOR as u8).contains(byte))
 }
 
-/// Stands for a secret in the record: a keyed hash, so that nothing on a disk or on a
-/// wire between nodes can be used as an id.
+/// The keyed hash of a rotation secret. Records store only this hash, so a usable ID cannot be recovered from
+/// disks or from traffic between nodes.
 #[derive(Clone, Copy, Default, Eq, PartialOrd, Ord, Hash)]
 #[allow(clippy::derived_hash_with_manual_eq, reason = "equal values have equal bytes")]
 pub struct SecretHash(pub [u8; 16]);
 
 impl PartialEq for SecretHash {
-    /// Takes the same time wherever two hashes differ.
+    /// Compares the hashes in constant time.
     fn eq(&self, other: &Self) -> bool {
         u128::from_ne_bytes(self.0).ct_eq(&u128::from_ne_bytes(other.0)).into()
     }
 }
 
-/// What a hash is made of cannot begin like this: neither a namespace nor a length does.
+/// The domain separation prefix for hashing a secret. The input of a key hash starts with a namespace or a
+/// length, so it never has this prefix.
 const OF_SECRET: [u8; 2] = [0xff, 1];
 const OF_RETRY: [u8; 2] = [0xff, 2];
 
 impl SecretHash {
-    /// Stands for the first id, which has no secret.
+    /// The placeholder for a session's first ID, which has no secret.
     pub const FIRST: Self = Self([0; 16]);
 
-    /// The hash of a secret of one session.
+    /// Hashes a rotation secret, bound to the session's namespace and first ID.
     #[must_use]
     pub fn of(
         cluster_secret: &[u8; 32],
@@ -53,9 +55,10 @@ impl SecretHash {
     }
 }
 
-/// The secret that a rotation with an idempotency key gives out: whoever makes the same call
-/// again is given the same one, and nothing had to be kept for that. Of no use without the
-/// cluster's secret.
+/// Derives the secret for a rotation that has an idempotency key.
+///
+/// A retry of the same request gets the same secret, so the node does not need to store it. The secret cannot
+/// be computed without `cluster_secret`.
 #[must_use]
 pub fn secret_of_retry(
     cluster_secret: &[u8; 32],
@@ -68,7 +71,7 @@ pub fn secret_of_retry(
 
 fn keyed(cluster_secret: &[u8; 32], use_: [u8; 2], namespace: &str, id: &str, rest: &[u8]) -> [u8; 16] {
     let mut hasher = blake3::Hasher::new_keyed(cluster_secret);
-    // Neither a namespace nor an id has a zero byte.
+    // Namespaces and IDs never contain a zero byte, so the delimiters are unambiguous.
     hasher.update(&use_).update(namespace.as_bytes()).update(&[0]).update(id.as_bytes()).update(&[0]);
     hasher.update(rest);
     let mut hash = [0; 16];

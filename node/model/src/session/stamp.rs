@@ -1,22 +1,21 @@
-//! Hybrid logical clock stamps (Kulkarni et al., "Logical Physical Clocks", 2014).
+//! Hybrid logical clock timestamps (Kulkarni et al., "Logical Physical Clocks", 2014).
 
 use super::Origin;
 
-/// A point in hybrid time: the order in which concurrent writes win.
+/// The timestamp of a write, which decides the winner among concurrent writes.
 ///
-/// `hlc` has 48 bits of milliseconds since the Unix epoch and 16 of counter.
-/// A node never gives the same `hlc` twice within one incarnation, so stamps are
-/// unique and totally ordered.
+/// Timestamps are totally ordered. They are also unique, because a node does not issue the same `hlc` twice
+/// within one incarnation, unless its clock is rewound after running too far ahead.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Stamp {
-    /// Milliseconds and counter.
+    /// The hybrid logical clock value: 48 bits of milliseconds since the Unix epoch, and a 16-bit counter.
     pub hlc: u64,
-    /// Breaks ties.
+    /// The origin of the write, which breaks ties between equal `hlc` values.
     pub origin: Origin,
 }
 
 impl Stamp {
-    /// The millisecond part.
+    /// Returns the physical part of the timestamp, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn wall_ms(self) -> u64 {
         self.hlc >> 16

@@ -1,4 +1,4 @@
-//! A session as a CRDT: one type for full states and fragments, one merge for both.
+//! The session CRDT. Full states and fragments use the same type and the same merge function.
 
 use std::cmp::Ordering;
 
@@ -11,77 +11,79 @@ use super::generation::Generation;
 use super::revocation::Revocation;
 use super::stamp::Stamp;
 
-/// A session's state, or a fragment of it that holds only what changed.
+/// A session's full state, or a fragment that contains only what one write changed.
 ///
-/// `merge` is commutative, associative and idempotent, so fragments may come in
-/// any order, be lost and repeated.
+/// `merge` is commutative, associative and idempotent, so fragments can be reordered, duplicated, or lost and
+/// sent again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Session {
-    /// What was settled at creation.
+    /// The metadata that was fixed when the session was created.
     pub birth: Birth,
-    /// False for a fragment that cannot stand for the session. Always true of one that was
-    /// revoked or has lapsed.
+    /// Whether this is a full state rather than a fragment. Always true for a session that was revoked or has
+    /// lapsed.
     pub complete: bool,
-    /// Live or revoked.
+    /// The session's content, or its tombstone if it was revoked.
     pub root: Root,
 }
 
-/// Live, or revoked for ever.
+/// Either the content of a session, or its permanent tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Root {
-    /// It has content.
+    /// The session has not been revoked, although it may have expired.
     Live(Body),
-    /// It ended, and its content is gone.
+    /// The session was revoked, and its content is gone.
     Revoked(Revocation),
 }
 
-/// Whether a session may be served.
+/// Whether a session may be served at a given time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Liveness {
-    /// It may.
+    /// The session is valid and may be served.
     Live,
-    /// Only fragments of it are here: fetch the full state first.
+    /// This replica has only fragments of the session, and must fetch the full state first.
     Partial,
-    /// Its time is over.
+    /// The session has reached its idle or absolute deadline.
     Expired,
-    /// It was ended.
+    /// The session was revoked.
     Revoked,
 }
 
 impl Session {
-    /// A new session, complete, last seen at its creation.
+    /// Creates a complete, empty session whose last touch is its creation time.
     #[must_use]
     pub fn new(birth: Birth) -> Self {
         let body = Body { last_seen_ms: birth.created.wall_ms(), ..Body::default() };
         Self { birth, complete: true, root: Root::Live(body) }
     }
 
-    /// An empty fragment of this session, to put changes into.
+    /// Returns a fragment of this session that contains the changes in `body`.
     #[must_use]
     pub fn fragment(&self, body: Body) -> Self {
         Self { birth: self.birth.clone(), complete: false, root: Root::Live(body) }
     }
 
-    /// This session's end; also the fragment to send.
+    /// Returns this session's tombstone, which is also the fragment to replicate.
     #[must_use]
     pub fn revoked(&self, revocation: Revocation) -> Self {
         let mut birth = self.birth.clone();
+        // A Redis key can be recreated, so its tombstone needs a higher generation to win over concurrent
+        // recreations.
         if birth.generation != Generation::NONE {
             birth.generation = birth.generation.deleted(revocation.stamp.hlc);
         }
         Self { birth, complete: true, root: Root::Revoked(revocation) }
     }
 
-    /// This session after it was ended for lying idle since `last_seen_ms`; also the fragment to send.
+    /// Returns this session's state after a lapse, which drops the content of a session that has been idle
+    /// since `last_seen_ms`. The result is also the fragment to replicate.
     ///
-    /// It stays expired, whatever use of it comes later, and its content is gone. The time at which
-    /// it expired stays the same.
+    /// The session stays expired even if a later touch arrives. Its expiry time does not change.
     #[must_use]
     pub fn lapsed(&self, last_seen_ms: u64, stamp: Stamp) -> Self {
         let mut birth = self.birth.clone();
-        // Of a changed idle time-out nothing is left. A shorter one is put in the place of the
-        // birth's, which merges to the lesser; what a longer one adds is added to the last use,
-        // which merges to the greater.
+        // The lapse drops any changed idle timeout, but the expiry time must survive merges. A shorter
+        // timeout replaces the initial one, which merges by minimum. The excess of a longer timeout is added
+        // to the last touch, which merges by maximum.
         let idle_timeout_ms = self.idle_timeout_ms();
         let longer_ms = idle_timeout_ms.saturating_sub(birth.idle_timeout_ms);
         birth.idle_timeout_ms = birth.idle_timeout_ms.min(idle_timeout_ms);
@@ -89,21 +91,23 @@ impl Session {
         Self { birth, complete: true, root }
     }
 
-    /// True if its content is gone for ever.
+    /// Returns whether the session was revoked or has lapsed, so that its content is permanently gone.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.body().is_none_or(|body| body.lapsed.is_some())
     }
 
-    /// Whether an earlier copy of this session can be live while this one is over. Otherwise both have the same
-    /// timeouts, and the earlier copy expires first.
+    /// Returns whether an older copy of this session could still be live when this copy has expired or was
+    /// revoked.
+    ///
+    /// If not, both copies have the same timeouts, and the older one expires first.
     #[must_use]
     pub fn may_end_earlier_copies(&self) -> bool {
         self.birth.generation != Generation::NONE
             || self.body().is_none_or(|body| body.lapsed.is_some() || !body.idle_timeout_ms.is_empty())
     }
 
-    /// The content, if it is not revoked.
+    /// Returns the session's content, or `None` if the session was revoked.
     #[must_use]
     pub fn body(&self) -> Option<&Body> {
         match &self.root {
@@ -112,10 +116,10 @@ impl Session {
         }
     }
 
-    /// What encoded states of the same session say together; none if there are none.
+    /// Decodes and merges several states of the same session. Returns `None` if `states` is empty.
     ///
     /// # Errors
-    /// [`DecodeError`] if one of them is beyond the limits or malformed.
+    /// Returns a [`DecodeError`] if a state is malformed or exceeds `limits`.
     pub fn merged<'a>(
         states: impl IntoIterator<Item = &'a Bytes>,
         limits: &DecodeLimits,
@@ -131,7 +135,8 @@ impl Session {
         Ok(merged)
     }
 
-    /// Joins a state or fragment of the same session. A higher generation wins whole.
+    /// Merges a state or fragment of the same session into this one. A higher generation replaces a lower one
+    /// completely.
     pub fn merge(&mut self, other: Self) {
         match other.birth.generation.cmp(&self.birth.generation) {
             Ordering::Less if crate::injected_bug!(MergeIgnoresGenerations) => {}
@@ -141,6 +146,7 @@ impl Session {
         }
         self.birth.merge(other.birth);
         self.complete |= other.complete;
+        // A revocation wins regardless of timestamps, so a delayed write cannot resurrect the session.
         match (&mut self.root, other.root) {
             (Root::Live(mine), Root::Live(theirs)) => mine.merge(theirs),
             (Root::Revoked(mine), Root::Revoked(theirs)) => mine.merge(theirs),
@@ -155,7 +161,7 @@ impl Session {
         }
     }
 
-    /// Whether it may be served at `now_ms`, in milliseconds since the Unix epoch.
+    /// Returns whether the session may be served at `now_ms`, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn liveness(&self, now_ms: u64) -> Liveness {
         Judged {
@@ -168,16 +174,16 @@ impl Session {
         .at(now_ms)
     }
 
-    /// How long it may lie idle, in milliseconds.
+    /// Returns the idle timeout that is in effect, in milliseconds.
     #[must_use]
     pub fn idle_timeout_ms(&self) -> u64 {
         let changed = self.body().and_then(|body| body.idle_timeout_ms.value());
         changed.copied().unwrap_or(self.birth.idle_timeout_ms)
     }
 
-    /// When it ends if it is not used again, in milliseconds since the Unix
-    /// epoch. Of a revoked session: its absolute deadline, until when the
-    /// revocation must be kept.
+    /// Returns when the session expires unless it is touched again, in milliseconds since the Unix epoch.
+    ///
+    /// For a revoked session, returns the absolute deadline, until which the tombstone must be kept.
     #[must_use]
     pub fn expires_at_ms(&self) -> u64 {
         match &self.root {
@@ -193,7 +199,7 @@ pub(crate) fn expires_at_ms(absolute_deadline_ms: u64, idle_timeout_ms: u64, las
     absolute_deadline_ms.min(last_seen_ms.saturating_add(idle_timeout_ms))
 }
 
-/// What a session's liveness depends on.
+/// The fields that determine a session's liveness, shared by `Session` and `SessionView`.
 pub(crate) struct Judged {
     pub(crate) revoked: bool,
     pub(crate) lapsed: bool,
@@ -209,7 +215,7 @@ impl Judged {
         } else if self.lapsed || now_ms >= self.absolute_deadline_ms {
             Liveness::Expired
         } else if !self.complete && !crate::injected_bug!(PartialIsServed) {
-            // Its last use may be elsewhere, so only the absolute deadline can be judged here.
+            // Another replica may have a later touch, so only the absolute deadline can be checked here.
             Liveness::Partial
         } else if now_ms >= self.expires_at_ms && !crate::injected_bug!(IdleIsNotJudged) {
             Liveness::Expired

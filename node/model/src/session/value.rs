@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 /// The name of an attribute, counter or set.
 pub type Name = Arc<str>;
 
-/// How an attribute's bytes are to be read.
+/// The type of an attribute value, which says how to interpret its bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ValueKind {
     /// Raw bytes.
@@ -20,23 +20,23 @@ pub enum ValueKind {
     Json,
 }
 
-/// An attribute value. Its bytes were checked against its kind where they came in.
+/// An attribute value. Its bytes were validated against its kind when the node received them.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Value {
-    /// How to read the bytes.
+    /// The type of the value.
     pub kind: ValueKind,
-    /// The value itself.
+    /// The content of the value.
     pub bytes: Bytes,
 }
 
 impl fmt::Debug for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Values are the user's secrets: only their kind and length may reach a log.
+        // Values are user data, so only their kind and length may be logged.
         write!(f, "Value({:?}, {} bytes)", self.kind, self.bytes.len())
     }
 }
 
-/// A [`Value`] that borrows from its record.
+/// A [`Value`] that borrows its bytes from the encoded record.
 #[derive(Clone, Copy)]
 pub struct ValueView<'a> {
     pub kind: ValueKind,
@@ -45,13 +45,13 @@ pub struct ValueView<'a> {
 }
 
 impl ValueView<'_> {
-    /// The value, which shares the memory of the record.
+    /// Converts the view to a `Value` that shares the record's buffer, without copying.
     pub(crate) fn shared(self) -> Value {
         Value { kind: self.kind, bytes: self.record.slice_ref(self.bytes) }
     }
 }
 
-/// An attribute that is to be written, still in the memory that it arrived in.
+/// An attribute to write, which borrows its name and value from the request.
 #[derive(Clone, Copy)]
 pub struct AttributeRef<'a> {
     pub name: &'a str,
@@ -59,7 +59,7 @@ pub struct AttributeRef<'a> {
     pub(crate) bytes: &'a [u8],
 }
 
-/// The attributes of one write. Most writes have so few that they need no allocation.
+/// The attributes of one write. Most writes have so few that they fit inline, without an allocation.
 pub type AttributeRefs<'a> = SmallVec<[AttributeRef<'a>; 2]>;
 
 impl<'a> AttributeRef<'a> {

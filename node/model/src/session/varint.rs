@@ -1,16 +1,16 @@
-//! Variable-length integers: 7 bits a byte, the lowest first; the high bit says that more follow (LEB128, as in
-//! protobuf).
+//! Variable-length integers (LEB128, as in protobuf). Each byte stores 7 bits, least significant first, and
+//! its high bit is set if more bytes follow.
 
-/// Why no integer could be read.
+/// An error from decoding a varint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VarintError {
-    /// The bytes end too early.
+    /// The input ends in the middle of the integer.
     Short,
-    /// A number has more than 64 bits or does not fit its field.
+    /// The integer has more than 64 bits, or does not fit its field.
     TooBig,
 }
 
-/// Appends an integer: 1 byte below 128, 2 below 16 384, at most 10.
+/// Appends `value` as a varint. It takes 1 byte below 128, 2 bytes below 16,384, and at most 10 bytes.
 #[allow(clippy::cast_possible_truncation)]
 pub fn put(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
@@ -20,13 +20,14 @@ pub fn put(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Reads an integer from the front of `rest`. A longer form than necessary is taken, too.
+/// Reads a varint from the front of `rest`, and advances past it. Overlong encodings are accepted.
 pub fn take(rest: &mut &[u8]) -> Result<u64, VarintError> {
     let mut value = 0_u64;
     for shift in (0..64).step_by(7) {
         let (byte, tail) = rest.split_first().ok_or(VarintError::Short)?;
         *rest = tail;
         let bits = u64::from(byte & 0x7f);
+        // The tenth byte has room for only the 64th bit.
         if shift == 63 && bits > 1 {
             return Err(VarintError::TooBig);
         }

@@ -1,4 +1,4 @@
-//! Reads an encoded session in place, without building its CRDTs: the path of every read.
+//! Reads an encoded session in place, without building its CRDTs. Every read request uses this path.
 
 use std::fmt;
 use std::ops::Range;
@@ -14,22 +14,27 @@ use super::{
     Rotation, SecretHash, Session, Stamp, Value, ValueView, counter,
 };
 
-/// The head of an encoded session: enough to tell whether it may be served.
+/// A zero-copy view of an encoded session.
+///
+/// Opening it decodes only the metadata that determines whether the session may be served. The content is
+/// decoded on demand.
 #[derive(Clone)]
 pub struct SessionView<'a> {
     pub(super) head: Head<'a>,
-    /// Stands at the login, or where that would be.
+    /// The decoder for the remaining content. It starts at the login section, or where that section would be.
     pub(super) rest: Decoder<'a>,
+    /// The bit mask of the `Section`s that the record contains.
     pub(super) sections: u8,
     pub(super) last_seen_ms: u64,
-    /// Where the record has its last use.
+    /// The byte range of the last touch time within the record.
     pub(super) last_seen: Range<usize>,
     extras: Option<Box<Extras>>,
 }
 
 static NO_EXTRAS: LazyLock<Extras> = LazyLock::new(Extras::default);
 
-/// The parts of a head that many sessions lack. Without them a view is quick to make and to move.
+/// Session metadata that many records do not have. It is boxed, so that a view without it is cheap to create
+/// and move.
 #[derive(Clone, Default)]
 struct Extras {
     idle_timeout_ms: Register<u64>,
@@ -39,30 +44,30 @@ struct Extras {
     revocation: Option<Revocation>,
 }
 
-/// The content of a session as its user sees it: every conflict resolved, names ascending.
+/// A session's content as clients see it, with all conflicts resolved and all entries sorted by name.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Content<'a> {
-    /// The login that holds.
+    /// The login that is in effect, if any.
     pub auth: Option<AuthBlock>,
-    /// Attributes that have a value.
+    /// The names and values of the attributes, without removed ones.
     pub attributes: Vec<(&'a str, Value)>,
-    /// Counters.
+    /// The names and values of the counters.
     pub counters: Vec<(&'a str, i64)>,
-    /// Sets with their present members, ascending.
+    /// The names of the sets, each with its current members in sorted order.
     pub sets: Vec<(&'a str, Vec<Bytes>)>,
 }
 
-/// An entry of a session's content as its user sees it.
+/// One attribute, counter or set of a session, with its name and resolved value.
 pub enum Entry<'a> {
     Attribute(&'a str, ValueView<'a>),
     Counter(&'a str, i64),
-    /// With the members that are present, ascending.
+    /// A set's name, and its current members in sorted order.
     Set(&'a str, Vec<Bytes>),
 }
 
 impl fmt::Debug for Content<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Names and members are the user's: only their numbers may reach a log.
+        // Names and members are user data, so only their counts may be logged.
         f.debug_struct("Content")
             .field("auth", &self.auth)
             .field("attributes", &self.attributes.len())
@@ -91,10 +96,10 @@ impl Extras {
 }
 
 impl<'a> SessionView<'a> {
-    /// Reads the head of a record.
+    /// Opens a view of an encoded record, and decodes its metadata.
     ///
     /// # Errors
-    /// [`DecodeError`] if it is beyond the limits or malformed.
+    /// Returns a [`DecodeError`] if the record is malformed or exceeds `limits`.
     pub fn open(record: &'a Bytes, limits: &DecodeLimits) -> Result<Self, DecodeError> {
         limits.check_len(record)?;
         let mut reader = Reader::new(record, limits.items_max);
@@ -104,6 +109,8 @@ impl<'a> SessionView<'a> {
         let last_seen_at = rest.reader.position();
         let last_seen_ms = rest.last_seen_ms(sections)?;
         let last_seen = last_seen_at..rest.reader.position();
+        // A changed idle timeout has no section bit, because it is stored as an attribute. Only a lookahead
+        // can detect it.
         let has_extras = head.revoked
             || [Section::Lapse, Section::Ids, Section::Replays].into_iter().any(|it| it.is_in(sections))
             || rest.ahead_at_idle_timeout(sections, |_| Ok(()))?.is_some();
@@ -119,84 +126,86 @@ impl<'a> SessionView<'a> {
         self.rest.reader.record()
     }
 
-    /// The namespace.
+    /// Returns the namespace that the session belongs to.
     #[must_use]
     pub fn namespace(&self) -> &'a str {
         self.head.namespace
     }
 
-    /// When and by whom it was created.
+    /// Returns the timestamp and origin of the session's creation.
     #[must_use]
     pub fn created(&self) -> Stamp {
         self.head.created
     }
 
-    /// Which content of a reusable key this is.
+    /// Returns the generation of a Redis key, which increases when the key is deleted or recreated.
     #[must_use]
     pub fn generation(&self) -> Generation {
         self.head.generation
     }
 
-    /// See [`super::Birth::tag`].
+    /// Returns the two tag bits in which the Redis front end stores the key's logout rule.
     pub fn tag(&self) -> u8 {
         self.head.tag
     }
 
-    /// When it ends whatever happens, in milliseconds since the Unix epoch.
+    /// Returns when the session expires even if it is in use, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn absolute_deadline_ms(&self) -> u64 {
         self.head.absolute_deadline_ms
     }
 
-    /// Same as [`super::Session::idle_timeout_ms`].
+    /// Returns the idle timeout that is in effect, in milliseconds.
     #[must_use]
     pub fn idle_timeout_ms(&self) -> u64 {
         self.extras().idle_timeout_ms.value().copied().unwrap_or(self.head.idle_timeout_ms)
     }
 
-    /// The last known use, in milliseconds since the Unix epoch; 0 if unknown or revoked.
+    /// Returns the time of the last known touch in milliseconds since the Unix epoch, or 0 if it is unknown
+    /// or the session was revoked.
     #[must_use]
     pub fn last_seen_ms(&self) -> u64 {
         self.last_seen_ms
     }
 
-    /// Same as [`Register::judge`]. Of a revoked session nothing of its ids is known.
+    /// Checks a presented session ID against the session's rotations, like [`Register::check_id`]. A revoked
+    /// session has no rotations left.
     #[must_use]
     pub fn judge_id(&self, shown: &SecretHash, now_ms: u64) -> IdVerdict {
         self.extras().ids.judge(shown, now_ms)
     }
 
-    /// The rotations of the id.
+    /// Returns the register that stores the rotations of the session ID.
     #[must_use]
     pub fn ids(&self) -> &Register<Rotation> {
         &self.extras().ids
     }
 
-    /// Uses of ids that had been replaced.
+    /// Returns the latest attempts to use a session ID that a rotation had invalidated.
     #[must_use]
     pub fn replays(&self) -> &Replays {
         &self.extras().replays
     }
 
-    /// False if only fragments of the session are here.
+    /// Returns whether the record is a full state, rather than only fragments of the session.
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.head.complete
     }
 
-    /// How it ended, if it was revoked.
+    /// Returns the revocation, if the session was revoked.
     #[must_use]
     pub fn revocation(&self) -> Option<&Revocation> {
         self.extras().revocation.as_ref()
     }
 
-    /// When and by whom it was ended for lying idle.
+    /// Returns the timestamp of the write that dropped the idle session's content, if the session has lapsed.
     #[must_use]
     pub fn lapsed(&self) -> Option<Stamp> {
         self.extras().lapsed
     }
 
-    /// The session without its content: enough to judge its deadlines.
+    /// Returns the session without its content, which is enough to evaluate its deadlines.
     #[must_use]
     pub fn head(&self) -> Session {
         let birth = self.head.birth();
@@ -207,13 +216,13 @@ impl<'a> SessionView<'a> {
         Session { birth, complete: self.head.complete, root }
     }
 
-    /// Same as [`super::Session::has_ended`].
+    /// Returns whether the session was revoked or has lapsed, like [`super::Session::has_ended`].
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.head.revoked || self.extras().lapsed.is_some()
     }
 
-    /// Same as [`super::Session::expires_at_ms`].
+    /// Returns when the session expires unless it is touched again, like [`super::Session::expires_at_ms`].
     #[must_use]
     pub fn expires_at_ms(&self) -> u64 {
         if self.head.revoked {
@@ -222,7 +231,7 @@ impl<'a> SessionView<'a> {
         expires_at_ms(self.head.absolute_deadline_ms, self.idle_timeout_ms(), self.last_seen_ms)
     }
 
-    /// Same as [`super::Session::liveness`].
+    /// Returns whether the session may be served at `now_ms`, like [`super::Session::liveness`].
     #[must_use]
     pub fn liveness(&self, now_ms: u64) -> Liveness {
         Judged {
@@ -235,15 +244,16 @@ impl<'a> SessionView<'a> {
         .at(now_ms)
     }
 
-    /// Reads and resolves the login alone; none if nobody has logged in, or if revoked.
+    /// Decodes only the winning login. Returns `None` if the session has no login or was revoked.
     ///
     /// # Errors
-    /// [`DecodeError`] if the record is malformed.
+    /// Returns a [`DecodeError`] if the record is malformed.
     pub fn login(mut self) -> Result<Option<AuthBlock>, DecodeError> {
         Ok(self.take_login()?.map(AuthBlock::from))
     }
 
-    /// As [`Self::login`]. What is read of the view after that lacks the login.
+    /// Decodes the winning login without copying it. This consumes the login, so later reads of the view do
+    /// not return it.
     pub fn take_login(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
         if !Section::Auth.is_in(self.sections) {
             return Ok(None);
@@ -252,16 +262,18 @@ impl<'a> SessionView<'a> {
         self.auth()
     }
 
-    /// Reads and resolves the content; empty if revoked. Values share the record's memory.
+    /// Decodes the session's content and resolves all conflicts. Values share the record's buffer, and a
+    /// revoked session has no content.
     ///
     /// # Errors
-    /// [`DecodeError`] if the record is malformed. The view checks what it must
-    /// rely on; only [`super::Session::decode`] checks every rule of the format.
+    /// Returns a [`DecodeError`] if the record is malformed. The view checks only the rules that it relies
+    /// on, whereas [`super::Session::decode`] checks the whole format.
     pub fn content(self) -> Result<Content<'a>, DecodeError> {
         self.content_of(&[])
     }
 
-    /// As [`Self::content`], but of these attributes alone; without any name the whole content.
+    /// Like [`Self::content`], but returns only the login and the named attributes. If `attributes` is empty,
+    /// returns all content.
     pub fn content_of(mut self, attributes: &[String]) -> Result<Content<'a>, DecodeError> {
         let mut content = Content { auth: self.take_login()?.map(AuthBlock::from), ..Content::default() };
         if Section::Attributes.is_in(self.sections) {
@@ -275,24 +287,26 @@ impl<'a> SessionView<'a> {
         Ok(content)
     }
 
-    /// Reads and resolves the content but for the login, one entry after the other: these attributes alone, or without
-    /// any name all entries. Each kind has its names ascending. A view gives them once.
+    /// Calls `visit` for each of the named attributes, or for all attributes, counters and sets if
+    /// `attributes` is empty.
+    ///
+    /// Entries of each kind are visited in name order. This consumes them, so it works only once per view.
     ///
     /// # Errors
-    /// As [`Self::content`].
+    /// Returns a `DecodeError` if the record is malformed, like [`Self::content`].
     pub fn entries(
         &mut self,
         attributes: &[impl AsRef<str>],
         mut found: impl FnMut(Entry<'a>),
     ) -> Result<(), DecodeError> {
-        // The login stands before them.
+        // The login is encoded before the entries, so the decoder must first advance past it.
         self.take_login()?;
         if !attributes.is_empty() {
             return self.named_attributes(attributes, found);
         }
         if Section::Attributes.is_in(self.sections) {
             self.each_name(|view, name| {
-                // The one without a name is the idle time-out.
+                // The attribute with the empty name stores the idle timeout, and is not part of the content.
                 let value = view.attribute()?.filter(|_| !name.is_empty());
                 value.into_iter().for_each(|value| found(Entry::Attribute(name, value)));
                 Ok(())
@@ -313,10 +327,11 @@ impl<'a> SessionView<'a> {
         self.rest.finish()
     }
 
-    /// Whether the content has a set of one of these names, be it empty. Nothing is resolved.
+    /// Returns whether the record has a set with one of the `wanted` names, even an empty one. No values are
+    /// decoded.
     ///
     /// # Errors
-    /// As [`Self::content`].
+    /// Returns a `DecodeError` if the record is malformed, like [`Self::content`].
     pub(crate) fn has_set(mut self, wanted: &[&str]) -> Result<bool, DecodeError> {
         if !Section::Sets.is_in(self.sections) {
             return Ok(false);
@@ -351,7 +366,7 @@ impl<'a> SessionView<'a> {
         Ok(())
     }
 
-    /// Reads no further than to the last attribute that is wanted.
+    /// Calls `visit` for each wanted attribute that has a value, and stops reading once all have been found.
     fn named_attributes(
         &mut self,
         wanted: &[impl AsRef<str>],
@@ -373,7 +388,8 @@ impl<'a> SessionView<'a> {
         Ok(())
     }
 
-    /// As [`Register::lowest_privilege`].
+    /// Reads the login register and returns the winning login, by the same rule as
+    /// [`Register::lowest_privilege`].
     fn auth(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
         let (mut lowest, mut login) = (None, None);
         loop {
@@ -389,6 +405,8 @@ impl<'a> SessionView<'a> {
         }
     }
 
+    /// Reads an attribute's register and returns the winning value. This must follow the same rule as
+    /// `Register::winner`.
     fn attribute(&mut self) -> Result<Option<ValueView<'a>>, DecodeError> {
         let mut best: Option<(Stamp, ValueView<'a>)> = None;
         loop {
@@ -423,7 +441,7 @@ impl<'a> SessionView<'a> {
 }
 
 impl<'a> From<&'a super::Body> for Content<'a> {
-    /// What the view of an encoded body yields.
+    /// Resolves a decoded body to the same content that a `SessionView` of its encoding returns.
     fn from(body: &'a super::Body) -> Self {
         let present = |members: &Members| -> Vec<Bytes> {
             members.iter().filter(|(_, it)| it.is_present()).map(|(member, _)| member.clone()).collect()

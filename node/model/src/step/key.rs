@@ -1,4 +1,5 @@
-//! PURE. One write of a Redis key: a change of its current generation, a new generation, or a tombstone.
+//! Applies one write to a Redis key: an update of its current generation, a new generation, or a tombstone.
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use super::{Step, StepContext, StepError, changed, revoked};
 use crate::command::{KeyAction, KeyBirth, KeyWrite, Reply, Succession, TtlChange};
@@ -6,10 +7,11 @@ use crate::session::retention::OPEN_ENDED_MS;
 use crate::session::{Birth, Body, Generation, Revocation, Root, Session};
 use crate::validate::limits::check_state;
 
-/// The reason in the tombstone of a Redis key.
+/// The revocation reason that is stored in the tombstone of a deleted Redis key.
 pub const DELETED: &str = "redis.del";
 
-/// Fails with [`StepError::Revoked`] if a delete or a higher generation has arrived since the writer read the key.
+/// Applies a write to a Redis key. Returns [`StepError::Revoked`] if a delete or a newer generation has
+/// arrived since the writer read the key.
 pub(super) fn write(
     state: Option<Session>,
     write: &KeyWrite,
@@ -19,6 +21,7 @@ pub(super) fn write(
         KeyAction::Change => change(state.ok_or(StepError::Revoked)?, write, ctx),
         KeyAction::Begin(birth) => begin(state, birth, write, ctx),
         KeyAction::Delete { namespace, raises_epoch } => {
+            // Write a tombstone even if the key is unknown here, because another replica may have it.
             let mut birth = state.map_or_else(
                 || Birth {
                     namespace: namespace.clone(),
@@ -41,7 +44,8 @@ pub(super) fn write(
     }
 }
 
-/// The deadline is not checked again: the key was live when the command read it, and that is when the write counts.
+/// Updates the generation that the writer read. The deadline is not checked again, because the write takes
+/// effect as of that read, when the key was live.
 fn change(mut state: Session, write: &KeyWrite, ctx: &StepContext<'_>) -> Result<Step, StepError> {
     if state.birth.generation != write.generation || state.has_ended() || !state.complete {
         return Err(StepError::Revoked);
@@ -80,6 +84,8 @@ fn begin(
     };
     let created = Session { birth, complete: true, root: Root::Live(body) };
     let mut state = created.clone();
+    // Let the merge decide between the generations. If the existing record wins, the write is stale and is
+    // rejected.
     if let Some(held) = held {
         state.merge(held);
     }
@@ -109,8 +115,10 @@ fn fragment(
     Ok(fragment)
 }
 
-/// The idle timeout that ends a key `ttl_ms` after `now_ms`. The last use never moves back, and a node with a faster
-/// clock may have set it.
+/// Returns the idle timeout that makes a key expire `ttl_ms` after `now_ms`.
+///
+/// The timeout counts from the last touch, which never moves backward. A node with a faster clock may have
+/// set that touch later than `now_ms`, so the difference is subtracted.
 pub(super) fn idle_timeout_for(ttl_ms: u64, now_ms: u64, last_seen_ms: u64) -> u64 {
     if ttl_ms == OPEN_ENDED_MS { ttl_ms } else { ttl_ms.saturating_sub(last_seen_ms.saturating_sub(now_ms)) }
 }

@@ -1,4 +1,5 @@
-//! PURE. A session as it was exported comes back.
+//! Imports an exported session by merging it into the local state. This module is pure: it uses no clock,
+//! randomness or I/O.
 
 use super::{Step, StepContext, StepError};
 use crate::command::Reply;
@@ -6,9 +7,11 @@ use crate::session::{Liveness, Root, Session};
 use crate::validate::limits::check_state;
 use crate::validate::replicated::{Own, newest_hlc, validate_state};
 
-/// Merges a whole state, whose fragment is that state: replicas that lack the writes in it get them in no other way.
+/// Merges an exported session into the existing state. The fragment is the entire imported state, because
+/// other replicas have no other way to receive its writes.
 ///
-/// Tombstones and expired states are merged too, so that an older export cannot revive what a newer one knows as ended.
+/// Tombstones and expired states are merged too, so that an older export cannot resurrect a session that has
+/// ended in a newer one.
 pub(super) fn merge(
     held: Option<Session>,
     brought: &Session,
@@ -16,7 +19,7 @@ pub(super) fn merge(
 ) -> Result<Step, StepError> {
     let mut brought = brought.clone();
     if let Root::Revoked(revocation) = &mut brought.root {
-        // A receipt waits for the write that a revocation names, so it must name one that reaches the replicas here.
+        // A receipt waits for the revocation's dot, so that dot must be a write that this cluster replicates.
         (revocation.stamp.origin, revocation.seq) = (ctx.dot.origin, ctx.dot.seq);
     }
     check(&brought, ctx)?;
@@ -26,8 +29,9 @@ pub(super) fn merge(
         Liveness::Revoked if brought.birth.generation > state.birth.generation => {}
         Liveness::Revoked => return Err(StepError::Revoked),
         Liveness::Partial if !is_tombstone => return Err(StepError::Partial),
-        // What two clusters have each made of one key is not one session. But a session that was imported elsewhere
-        // keeps its time of creation, and its end there counts here.
+        // Sessions that two clusters created independently under the same key must not be merged. The
+        // exception is a tombstone with the same creation time: it is this session, imported into another
+        // cluster and revoked there.
         _ if state.birth.created.origin.is_foreign() != brought.birth.created.origin.is_foreign()
             && !(is_tombstone && state.birth.created.hlc == brought.birth.created.hlc) =>
         {
@@ -43,6 +47,8 @@ pub(super) fn merge(
 
 fn done(state: Session, fragment: Option<Session>, ctx: &StepContext<'_>) -> Result<Step, StepError> {
     let is_over = state.liveness(ctx.now_ms) != Liveness::Live;
+    // An ended session is worth storing only while it is retained, and only if it can end an older copy that
+    // is still live.
     if is_over && (state.retained_until_ms() <= ctx.now_ms || !state.may_end_earlier_copies()) {
         return Err(StepError::Expired);
     }
@@ -61,7 +67,7 @@ fn check(brought: &Session, ctx: &StepContext<'_>) -> Result<(), StepError> {
         let own = Own { origin: ctx.dot.origin, seq: ctx.dot.seq.saturating_sub(1) };
         validate_state(brought, own).map_err(|invalid| refused(invalid.to_string()))?;
     }
-    // Other nodes would hold it back until it is due.
+    // Other nodes would defer a write with a future timestamp.
     if newest_hlc(brought) > ctx.stamp.hlc {
         return Err(refused("has a timestamp ahead of this node's clock".into()));
     }

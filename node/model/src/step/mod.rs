@@ -1,4 +1,5 @@
-//! PURE. One command on one session: the new state, and the fragment to send.
+//! Applies one command to one session, producing the new state and the fragment to replicate. This module is
+//! pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeMap;
 
@@ -13,98 +14,101 @@ pub use key::DELETED;
 use merge::merge;
 pub use overwrite::{Overwrite, overwrite, overwritten};
 
-/// A touch is passed over unless it moves the idle deadline by more than this share of the idle time-out.
+/// A touch is written only if it extends the idle deadline by more than the idle timeout divided by this
+/// number (5%).
 const TOUCH_SHARE: u64 = 20;
 
-/// An idle time-out that is asked for again, or that ends the session at the same time, differs by
-/// no more than this, in milliseconds: it is measured anew for each call.
+/// The tolerance within which two idle timeouts, or the deadlines that they produce, count as equal, in
+/// milliseconds. Clients recompute the timeout for each request, so it varies slightly.
 const IDLE_TIMEOUT_SLACK_MS: u64 = 1_000;
 
-/// How far a deadline to the second may be off, in milliseconds.
+/// The maximum error in the idle deadline when an update sets `exact_deadline`, in milliseconds.
 const EXACT_MS: u64 = 500;
 
-/// What a step takes from outside: the only write's name and time, and the limits.
+/// The inputs that a step needs besides the session and the command: the write's ID and time, and the limits.
 #[derive(Debug, Clone, Copy)]
 pub struct StepContext<'a> {
-    /// Names everything this step changes.
+    /// The unique ID of the write, shared by all changes in this step.
     pub dot: Dot,
-    /// Orders it.
+    /// The write's timestamp, which orders it against concurrent writes.
     pub stamp: Stamp,
     /// The wall clock, in milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// The id that the caller shows, once its first part has found the session.
+    /// The hash of the secret part of the session ID that the client presented.
     pub shown: SecretHash,
-    /// What a session may hold.
+    /// The limits on the session's size and timeouts.
     pub limits: &'a SessionLimits,
-    /// What the session has beside the state, if that is an excerpt.
+    /// Counts of the entries that were not decoded, if the state is an excerpt. They still count toward the
+    /// limits.
     pub unread: Unread,
 }
 
-/// What a command did.
+/// The result of applying a command to a session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Step {
-    /// The session after it.
+    /// The session after the command.
     pub state: Session,
-    /// What changed; none if nothing did.
+    /// The change to replicate, or `None` if nothing changed.
     pub fragment: Option<Session>,
-    /// The answer.
+    /// The reply to the client.
     pub reply: Reply,
 }
 
-/// Why a command was refused; the session stays as it was.
+/// The reason why a command was rejected. A rejected command leaves the session unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StepError {
-    /// There is no session to change.
+    /// The session does not exist.
     #[error("session not found")]
     NotFound,
-    /// A deadline has passed.
+    /// The session's idle or absolute deadline has passed.
     #[error("session expired")]
     Expired,
-    /// It was ended; its id is never used again.
+    /// The session has ended, and its ID can never be used again.
     #[error("session revoked")]
     Revoked,
-    /// The id shown was replaced, and is accepted no more.
+    /// The presented session ID was replaced by a rotation, and is no longer accepted.
     #[error("session ID was replaced")]
     Rotated,
-    /// The id shown was replaced and is accepted for a while, but not to rotate it again.
+    /// The presented session ID was replaced and is in its grace period, during which it cannot be rotated
+    /// again.
     #[error("session ID was already rotated")]
     AlreadyRotated,
-    /// There is a live one already.
+    /// A live session with this ID already exists.
     #[error("session already exists")]
     AlreadyExists,
-    /// Only fragments of it are here.
+    /// This replica has only some fragments of the session.
     #[error("session is incomplete on this replica")]
     Partial,
-    /// The result would be larger than allowed.
+    /// The write would make the session exceed a limit.
     #[error("the write would exceed {field}: it needs {actual}, but at most {limit} is allowed")]
     LimitExceeded {
-        /// The limit.
+        /// The name of the limit that would be exceeded.
         field: &'static str,
-        /// Its value.
+        /// The maximum that the limit allows.
         limit: u64,
-        /// What it would have been.
+        /// The size or count that the write would have produced.
         actual: u64,
     },
-    /// An attribute does not hold what was expected.
+    /// A conditional update failed, because an attribute does not have the expected value.
     #[error("expectation {index} is not met")]
     NotAsExpected {
-        /// Which expectation, from 0.
+        /// The zero-based index of the first expectation that failed.
         index: usize,
     },
-    /// An argument is out of its range.
+    /// An argument is malformed or out of range.
     #[error("{field} {detail}")]
     InvalidArgument {
-        /// Which.
+        /// The name of the invalid argument.
         field: &'static str,
-        /// What is allowed.
+        /// A description of what is wrong, or of the allowed values.
         detail: String,
     },
 }
 
-/// Applies a command.
+/// Applies a command to a session. `state` is `None` if the session does not exist.
 ///
 /// # Errors
-/// [`StepError`]; nothing is changed then.
+/// Returns [`StepError`] if the command is rejected, in which case nothing changes.
 pub fn step(state: Option<Session>, command: &Command, ctx: &StepContext<'_>) -> Result<Step, StepError> {
     match command {
         Command::Create(create) => insert(state.as_ref(), create, ctx),
@@ -130,7 +134,7 @@ fn live(state: Option<Session>, ctx: &StepContext<'_>) -> Result<Session, StepEr
     }
 }
 
-/// Refuses an id that is not, or no more, the session's.
+/// Returns the session if the presented ID is its current ID or is in its grace period.
 fn known(state: Session, ctx: &StepContext<'_>) -> Result<Session, StepError> {
     match judge_id(&state, ctx) {
         IdVerdict::Current | IdVerdict::Alias => Ok(state),
@@ -146,7 +150,8 @@ fn judge_id(state: &Session, ctx: &StepContext<'_>) -> IdVerdict {
 fn rotate(mut state: Session, rotate: &Rotate, ctx: &StepContext<'_>) -> Result<Step, StepError> {
     let (reply, held_ms) = (Reply::Rotated { secret: rotate.secret }, state.idle_timeout_ms());
     let Root::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
-    // An earlier attempt has done it, here or elsewhere: nobody else can know this secret.
+    // This is a retry of a rotation that already succeeded on some replica, because no other client can know
+    // this secret.
     if body.ids.current_secret() == rotate.secret && !body.ids.is_empty() {
         return Ok(Step { state, fragment: None, reply });
     }
@@ -170,6 +175,8 @@ fn mark_replay(mut state: Session, ctx: &StepContext<'_>) -> Result<Step, StepEr
     let reply = Reply::ReplayMarked;
     let is_replaced = judge_id(&state, ctx) == IdVerdict::Replaced;
     let Root::Live(body) = &mut state.root else { return Err(StepError::Revoked) };
+    // Replay marks are rate-limited per replica, so that repeated use of an old ID does not cause a write
+    // each time.
     if !is_replaced || !body.replays.is_due(ctx.dot.origin.replica, ctx.now_ms) {
         return Ok(Step { state, fragment: None, reply });
     }
@@ -185,7 +192,7 @@ fn insert(state: Option<&Session>, create: &Create, ctx: &StepContext<'_>) -> Re
         Some(Liveness::Revoked) if crate::injected_bug!(CreateOverRevoked) => {}
         Some(Liveness::Live) => return Err(StepError::AlreadyExists),
         Some(Liveness::Partial) => return Err(StepError::Partial),
-        // The id was used: what ended once never lives again.
+        // An ID that belonged to an ended session is never reused.
         Some(Liveness::Expired | Liveness::Revoked) => return Err(StepError::Revoked),
     }
     check_create(create, ctx.limits)?;
@@ -246,8 +253,8 @@ fn touch(mut state: Session, ctx: &StepContext<'_>) -> Result<Step, StepError> {
     Ok(Step { state, fragment, reply })
 }
 
-/// Moves the idle deadline and changes the idle time-out of a session whose own is `held_ms`, as far
-/// as that is asked for and makes a difference.
+/// Adds the update's touch and new idle timeout to `fragment`, unless they are too small a change to write.
+/// `current_timeout_ms` is the session's idle timeout before the update.
 fn use_it(fragment: &mut Body, body: &Body, held_ms: u64, update: &Update, ctx: &StepContext<'_>) {
     let Some(wanted_ms) = idle_timeout_after_use_ms(body.last_seen_ms, held_ms, update, ctx) else { return };
     fragment.last_seen_ms = ctx.now_ms;
@@ -256,7 +263,8 @@ fn use_it(fragment: &mut Body, body: &Body, held_ms: u64, update: &Update, ctx: 
     }
 }
 
-/// None if the update is no use of the session, or one that is passed over.
+/// Returns the idle timeout to write with the update's touch, in milliseconds. Returns `None` if the update
+/// does not touch the session, or if the change is too small to write.
 fn idle_timeout_after_use_ms(
     last_seen_ms: u64,
     held_ms: u64,
@@ -269,7 +277,8 @@ fn idle_timeout_after_use_ms(
     let wanted_ms = update.idle_timeout_ms.map_or(held_ms, |ms| ctx.limits.nearest_idle_timeout_ms(ms));
     let slack_ms = (wanted_ms / TOUCH_SHARE).min(IDLE_TIMEOUT_SLACK_MS);
     let ends_ms = ctx.now_ms.saturating_add(wanted_ms);
-    // Who keeps to one end, whatever the use, asks for less time each time.
+    // A client that wants a fixed deadline requests a shorter timeout each time, so compare the deadlines as
+    // well as the timeouts.
     let end_moves_ms = ends_ms.abs_diff(last_seen_ms.saturating_add(held_ms));
     let is_same = wanted_ms.abs_diff(held_ms) <= slack_ms || end_moves_ms <= slack_ms;
     let is_exact = !update.exact_deadline || end_moves_ms <= EXACT_MS;
@@ -290,7 +299,7 @@ fn revoke(
         let reply = revoked(held);
         return Ok(Step { state, fragment: None, reply });
     }
-    // Of a partial record it is enough to know that it is not over: its end needs no content.
+    // A revocation needs no content, so even a partial record can be revoked as long as it has not expired.
     let liveness = state.liveness(ctx.now_ms);
     if liveness == Liveness::Expired {
         return Err(StepError::Expired);
@@ -312,6 +321,7 @@ fn lapse(state: Option<Session>, last_seen_ms: u64, ctx: &StepContext<'_>) -> Re
     let lapsed = state.lapsed(last_seen_ms, ctx.stamp);
     let was_used = state.body().is_some_and(|body| body.last_seen_ms > last_seen_ms);
     let is_over = lapsed.expires_at_ms() <= ctx.now_ms;
+    // The lapse was decided before the partition's lock was taken, so check again that it still applies.
     if state.has_ended() || !state.complete || was_used || !is_over {
         return Ok(Step { state, fragment: None, reply: Reply::LapseJudged });
     }
@@ -323,7 +333,7 @@ fn revoked(revocation: &Revocation) -> Reply {
     Reply::Revoked { revoked_at_ms, reason, dot: revocation.dot() }
 }
 
-/// What the changes make of a body, as a fragment: one dot and one stamp for all of it.
+/// Builds the fragment that applies `changes` to `body`. All changes share one dot and one timestamp.
 fn changed(body: &Body, changes: &Changes, ctx: &StepContext<'_>) -> Result<Body, StepError> {
     check_changes(changes, ctx.limits)?;
     let mut fragment = Body::default();
@@ -368,6 +378,7 @@ fn add(
     ctx: &StepContext<'_>,
 ) -> Result<(), StepError> {
     let mut counter = body.counters.get(name).cloned().unwrap_or_default();
+    // A command may increment the same counter twice, so build on the earlier increment in this fragment.
     if let Some(earlier) = counters.get(name) {
         counter.merge(earlier.clone());
     }

@@ -1,4 +1,5 @@
-//! PURE. An update that only overwrites attributes, as a patch of the record.
+//! The fast path for updates that only overwrite attributes, which patches the encoded record directly. This
+//! module is pure: it uses no clock, randomness or I/O.
 
 use super::key::idle_timeout_for;
 use super::{StepContext, idle_timeout_after_use_ms};
@@ -7,15 +8,15 @@ use crate::session::codec::patch::{Located, Patch};
 use crate::session::{AttributeRef, AttributeRefs, Body, IdVerdict, Liveness, SessionView};
 use crate::validate::limits::{check_attribute, check_encoded, check_state};
 
-/// What such an update makes.
+/// The result of running an update on the overwrite fast path.
 pub enum Overwrite {
-    /// It sets no attribute, and the deadline stays.
+    /// The update sets no attribute and does not move the idle deadline.
     Nothing,
-    /// The change of the record, with its fragment.
+    /// The patch to apply to the record, which includes the fragment to replicate.
     Patch(Patch),
 }
 
-/// The attributes that a command sets. `None` if it changes or expects anything else.
+/// Returns the attributes that `command` sets, or `None` if it makes other changes or has expectations.
 pub fn overwritten(command: &Command) -> Option<AttributeRefs<'_>> {
     let changes = match command {
         Command::Update(update) if update.expected.is_empty() => &update.changes,
@@ -30,8 +31,8 @@ pub fn overwritten(command: &Command) -> Option<AttributeRefs<'_>> {
     is_overwrite.then(|| set_attributes.iter().map(AttributeRef::of).collect())
 }
 
-/// What [`step`](super::step) does with a command that sets these attributes. `None` if that takes more than a patch, or
-/// may be rejected: only `step` decides those cases.
+/// Computes the same result as [`step`](super::step) for a command that only sets `attributes`. Returns
+/// `None` if a patch is not enough or the command might be rejected, because only `step` decides those cases.
 pub fn overwrite(
     view: SessionView<'_>,
     attributes: &[AttributeRef<'_>],
@@ -44,6 +45,8 @@ pub fn overwrite(
         return None;
     }
     let held_ms = view.idle_timeout_ms();
+    // A `last_seen_ms` of 0 means no touch. A changed idle timeout cannot be patched, so it falls back to
+    // `step`.
     let last_seen_ms = match command {
         Command::Update(update) => match idle_timeout_after_use_ms(view.last_seen_ms(), held_ms, update, ctx)
         {

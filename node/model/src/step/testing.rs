@@ -1,4 +1,4 @@
-//! Steps of made-up replicas, for tests of what is made of them.
+//! Helpers that run steps on imaginary replicas, to build sessions and fragments for other modules' tests.
 
 #![allow(clippy::unwrap_used, reason = "test support")]
 
@@ -7,12 +7,12 @@ use crate::session::{
     DecodeLimits, Dot, Origin, ReplicaId, SecretHash, Session, SessionLimits, Stamp, Unread,
 };
 
-/// A write of a replica's first start.
+/// Returns the dot with sequence number `seq` in a replica's first incarnation.
 pub fn dot(replica: u16, seq: u64) -> Dot {
     Dot { origin: Origin { replica: ReplicaId(replica), incarnation: 1 }, seq }
 }
 
-/// What a command makes of a session as the write `dot`, made at `now_ms`. It must succeed.
+/// Applies `command` as the write `dot` at time `now_ms`, and panics if it is rejected.
 pub fn take(
     state: Option<Session>,
     command: &Command,
@@ -25,7 +25,7 @@ pub fn take(
     step(state, command, &StepContext { dot, stamp, now_ms, shown, limits, unread }).unwrap()
 }
 
-/// A fragment as it comes out of the log.
+/// Encodes and decodes a fragment, as writing it to the log and reading it back would.
 pub fn logged(fragment: &Session) -> Session {
     Session::decode(&fragment.encode(), &DecodeLimits::default()).unwrap()
 }

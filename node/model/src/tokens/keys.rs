@@ -1,4 +1,6 @@
-//! PURE. Keys that sign tokens, each for a period and an algorithm.
+//! Derives the keys that sign access tokens. Each secret yields one key per period and algorithm.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -9,32 +11,32 @@ use p256::pkcs8::EncodePrivateKey;
 use ring::signature::{Ed25519KeyPair, KeyPair};
 use serde::{Deserialize, Serialize};
 
-/// An Ed25519 key in PKCS #8 (RFC 8410), up to its 32 bytes.
+/// The PKCS #8 prefix that precedes the 32-byte seed of an Ed25519 private key (RFC 8410).
 const PKCS8_HEAD: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
-/// What the names of keys for ES256 end with.
+/// The suffix that follows the period number in the key ID of an ES256 key.
 const ES256_SUFFIX: &str = "-es256";
 
-/// How tokens are signed.
+/// The algorithm that is used to sign access tokens.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TokenAlgorithm {
     /// Ed25519 (RFC 8037).
     #[default]
     #[serde(rename = "EdDSA")]
     EdDsa,
-    /// ECDSA with P-256 (RFC 7518), for services that do not know the other one.
+    /// ECDSA with P-256 (RFC 7518), for services that do not support Ed25519.
     #[serde(rename = "ES256")]
     Es256,
 }
 
-/// Which key it is.
+/// Identifies one of the signing keys that are derived from a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct KeyName {
     pub(super) period: u64,
     pub(super) algorithm: TokenAlgorithm,
 }
 
-/// A public key, as a JSON Web Key.
+/// A public key in JSON Web Key (JWK) format.
 #[derive(Serialize)]
 pub(super) struct PublicKey {
     kty: &'static str,
@@ -50,7 +52,7 @@ pub(super) struct PublicKey {
 impl TokenAlgorithm {
     pub(super) const ALL: [Self; 2] = [Self::EdDsa, Self::Es256];
 
-    /// As the libraries name it that sign and check.
+    /// Converts the algorithm to its `jsonwebtoken` equivalent.
     pub(super) fn of_library(self) -> Algorithm {
         match self {
             Self::EdDsa => Algorithm::EdDSA,
@@ -60,7 +62,7 @@ impl TokenAlgorithm {
 }
 
 impl KeyName {
-    /// With the name of the secret that it was made of.
+    /// Parses a `kid` header into the key's ID and the name of the secret that the key is derived from.
     pub(super) fn parse(kid: &str) -> Option<(Self, &str)> {
         let (name, secret) = kid.split_once('.').unwrap_or((kid, ""));
         let (period, algorithm) = match name.strip_suffix(ES256_SUFFIX) {
@@ -70,13 +72,16 @@ impl KeyName {
         Some((Self { period: period.parse().ok()?, algorithm }, secret))
     }
 
+    /// Formats the `kid` header for this key. `secret` is the name of the secret that the key is derived
+    /// from.
     pub(super) fn kid(self, secret: &str) -> String {
         let suffix = if self.algorithm == TokenAlgorithm::Es256 { ES256_SUFFIX } else { "" };
         let point = if secret.is_empty() { "" } else { "." };
         format!("{}{suffix}{point}{secret}", self.period)
     }
 
-    /// Signs; none: the library does not take the key, which does not happen.
+    /// Derives the private key for signing. Returns `None` only if the crypto library rejects the key, which
+    /// does not happen in practice.
     pub(super) fn signing(self, secret: &[u8; 32]) -> Option<EncodingKey> {
         Some(match self.algorithm {
             TokenAlgorithm::EdDsa => {
@@ -88,7 +93,7 @@ impl KeyName {
         })
     }
 
-    /// Checks signatures.
+    /// Derives the public key for verifying signatures.
     pub(super) fn checking(self, secret: &[u8; 32]) -> Option<DecodingKey> {
         Some(match self.algorithm {
             TokenAlgorithm::EdDsa => DecodingKey::from_ed_der(self.ed25519(secret)?.public_key().as_ref()),
@@ -99,7 +104,7 @@ impl KeyName {
         })
     }
 
-    /// For others to check signatures.
+    /// Derives the public key as a JWK, with which other services verify signatures.
     pub(super) fn public(self, (name, secret): &(String, [u8; 32])) -> Option<PublicKey> {
         let (kty, crv, alg, x, y) = match self.algorithm {
             TokenAlgorithm::EdDsa => {
@@ -123,14 +128,14 @@ impl KeyName {
     }
 
     fn p256(self, secret: &[u8; 32]) -> Option<SecretKey> {
-        // One hash in four thousand millions is no number of the curve; the next one is.
+        // About one hash in 2^32 is not a valid P-256 scalar, so retry with a counter until one is.
         (0..=u8::MAX).find_map(|attempt| {
             let name = [&self.period.to_be_bytes()[..], ES256_SUFFIX.as_bytes(), &[attempt]].concat();
             SecretKey::from_slice(blake3::keyed_hash(secret, &name).as_bytes()).ok()
         })
     }
 
-    /// The public point, both coordinates in base64url.
+    /// Returns the x and y coordinates of the P-256 public key, encoded in base64url.
     fn point(self, secret: &[u8; 32]) -> Option<(String, String)> {
         let point = self.p256(secret)?.public_key().to_sec1_point(false);
         Some((URL_SAFE_NO_PAD.encode(point.x()?), URL_SAFE_NO_PAD.encode(point.y()?)))

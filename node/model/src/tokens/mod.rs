@@ -1,7 +1,10 @@
-//! PURE. Access tokens: claims, signatures, and keys that change with time.
+//! Signed access tokens (JWTs), and the periodic rotation of their signing keys.
 //!
-//! Every node makes the same keys of a secret and the number of the period. So nobody hands keys around, and a token of any
-//! node is good everywhere. While a secret is replaced, nodes know the old one and the new one.
+//! Every node derives the same keys from a shared secret and the number of the current period. Keys therefore
+//! never need to be distributed, and any node can verify any other node's tokens. While a secret is being
+//! rotated, nodes know both the old and the new one.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 mod keys;
 
@@ -14,56 +17,57 @@ use serde::{Deserialize, Serialize};
 pub use self::keys::TokenAlgorithm;
 use self::keys::{KeyName, PublicKey};
 
-/// How long a key signs, in milliseconds: 30 days.
+/// How long each key is used for signing, in milliseconds (30 days).
 const PERIOD_MS: u64 = 30 * 24 * 3_600_000;
-/// The type of access tokens, RFC 9068.
+/// The `typ` header of JWT access tokens (RFC 9068).
 const TYPE: &str = "at+jwt";
-/// No token of a node is longer.
+/// The maximum length of a token, in bytes. Nodes never issue longer tokens.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 
-/// What a token says. Times are in seconds since the Unix epoch.
+/// The claims of an access token. Times are in seconds since the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claims {
-    /// The cluster.
+    /// The issuer, which identifies the cluster.
     pub iss: String,
-    /// The principal.
+    /// The subject, which is the session's principal.
     pub sub: String,
-    /// For which service it is.
+    /// The audience: the service that the token is intended for.
     pub aud: String,
-    /// When it ends.
+    /// The time at which the token expires.
     pub exp: u64,
-    /// When it was made.
+    /// The time at which the token was issued.
     pub iat: u64,
-    /// Different for each token.
+    /// The token's unique ID.
     pub jti: String,
-    /// The client that has asked for it.
+    /// The name of the client that requested the token.
     pub client_id: String,
-    /// The session's key, as in the change feed.
+    /// The session key in hexadecimal, which also identifies the session in the change feed.
     pub sid: String,
     /// The session's namespace.
     pub namespace: String,
     /// The assurance level of the login.
     pub acr: String,
-    /// How the principal has proved itself.
+    /// The authentication methods that the principal used.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub amr: Vec<String>,
-    /// When it logged in.
+    /// The time at which the principal authenticated.
     pub auth_time: u64,
-    /// Its roles.
+    /// The principal's roles in the session.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,
-    /// The thumbprint of the key (`jkt`) or certificate (`x5t#S256`) that the client must have.
+    /// The confirmation claim: the thumbprint of the key (`jkt`) or certificate (`x5t#S256`) that the token
+    /// is bound to.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub cnf: BTreeMap<String, String>,
 }
 
-/// Signs and checks the tokens of a cluster.
+/// Signs and verifies a cluster's access tokens.
 pub struct Tokens {
-    /// With their names. The first one signs.
+    /// The secrets from which keys are derived, each with its name. The first one is used for signing.
     secrets: Vec<(String, [u8; 32])>,
-    /// How this node signs. It checks all that any node may use.
+    /// The algorithm that this node signs with. Verification accepts every supported algorithm.
     algorithm: TokenAlgorithm,
-    /// The claim `iss`.
+    /// The value of the `iss` claim in this cluster's tokens.
     pub issuer: String,
 }
 
@@ -73,16 +77,17 @@ struct KeySet {
 }
 
 impl Tokens {
-    /// Those of a cluster, by its secrets for tokens: each with its name, the one that signs first.
+    /// Creates the token issuer of a cluster. `secrets` lists each secret with its name, starting with the
+    /// one to sign with.
     #[must_use]
     pub fn new(secrets: Vec<(String, [u8; 32])>, cluster_id: &str, algorithm: TokenAlgorithm) -> Self {
         Self { secrets, algorithm, issuer: format!("sojourn://{cluster_id}") }
     }
 
-    /// Signs a token.
+    /// Signs `claims`, and returns the encoded JWT.
     ///
     /// # Errors
-    /// The claims cannot be written as JSON.
+    /// Fails if there is no usable signing key, or if the claims cannot be serialized as JSON.
     pub fn sign(&self, claims: &Claims) -> Result<String, Error> {
         let (secret_name, secret) = self.secrets.first().ok_or(ErrorKind::InvalidKeyFormat)?;
         let name = KeyName { period: claims.iat * 1_000 / PERIOD_MS, algorithm: self.algorithm };
@@ -95,7 +100,8 @@ impl Tokens {
         jsonwebtoken::encode(&header, claims, &key)
     }
 
-    /// What a token says, if it is one of this cluster and good at this time.
+    /// Verifies a token and returns its claims. Returns `None` unless this cluster issued the token and it is
+    /// valid at `now_ms`.
     #[must_use]
     pub fn check(&self, token: &str, now_ms: u64) -> Option<Claims> {
         if token.len() > TOKEN_BYTES_MAX {
@@ -106,16 +112,19 @@ impl Tokens {
         let (name, secret) =
             KeyName::parse(&kid).filter(|(name, _)| periods(now_ms).contains(&name.period))?;
         let key = name.checking(&self.secrets.iter().find(|(known, _)| known == secret)?.1)?;
+        // Accept only the algorithm of the identified key, so that the `alg` header cannot select a different
+        // one.
         let mut rules = Validation::new(name.algorithm.of_library());
         rules.set_issuer(&[&self.issuer]);
-        // For whom it is, is for the one who has got it to say; time is judged by the node's clock.
+        // The recipient checks the audience. Expiry is checked below against `now_ms`, because the library
+        // would read the system clock.
         (rules.validate_aud, rules.validate_exp) = (false, false);
         let claims = jsonwebtoken::decode::<Claims>(token, &key, &rules).ok()?.claims;
         let is_good = header.typ.as_deref() == Some(TYPE) && claims.exp.saturating_mul(1_000) > now_ms;
         is_good.then_some(claims)
     }
 
-    /// The public keys, as a JSON Web Key Set.
+    /// Returns the public keys that are valid at `now_ms`, as a JSON Web Key Set (JWKS).
     #[must_use]
     pub fn key_set(&self, now_ms: u64) -> String {
         let names = TokenAlgorithm::ALL
@@ -127,7 +136,7 @@ impl Tokens {
     }
 }
 
-/// The last period, this one and the next.
+/// Returns the key periods that are accepted at `now_ms`: the previous, the current and the next one.
 fn periods(now_ms: u64) -> std::ops::RangeInclusive<u64> {
     let now = now_ms / PERIOD_MS;
     now.saturating_sub(1)..=now + 1
@@ -163,7 +172,7 @@ mod tests {
         for algorithm in TokenAlgorithm::ALL {
             let signing = Tokens::new(vec![(String::new(), [7; 32])], "dev", algorithm);
             let token = signing.sign(&claims(&signing)).unwrap();
-            // Whichever algorithm another node signs with.
+            // A node verifies the token even if it signs with a different algorithm.
             assert_eq!(of(7, "dev").check(&token, NOW_MS), Some(claims(&signing)));
             assert_eq!(signing.check(&token, NOW_MS + 300_000), None);
             assert_eq!(of(8, "dev").check(&token, NOW_MS), None);
@@ -178,7 +187,7 @@ mod tests {
         let nodes = steps.map(|secrets| Tokens::new(secrets, "dev", TokenAlgorithm::Es256));
         let token = |signing: &Tokens| signing.sign(&claims(signing)).unwrap();
         for (at, signing) in nodes.iter().enumerate() {
-            // Nodes are a step apart at most.
+            // During a rolling change, nodes are at most one step apart.
             for checking in &nodes[at.saturating_sub(1)..nodes.len().min(at + 2)] {
                 assert!(checking.check(&token(signing), NOW_MS).is_some(), "step {at}");
                 let kid = jsonwebtoken::decode_header(&token(signing)).unwrap().kid.unwrap();
@@ -227,7 +236,7 @@ mod tests {
             let mut token = tokens.sign(&claims(&tokens)).unwrap().into_bytes();
             let place = place.index(token.len());
             let is_changed = std::mem::replace(&mut token[place], byte) != byte;
-            // The last letter of a part has bits that say nothing.
+            // The last base64 character of each part can have unused bits.
             let is_last = token.get(place + 1).is_none_or(|next| *next == b'.');
             let read = tokens.check(std::str::from_utf8(&token).unwrap(), NOW_MS);
             proptest::prop_assert!(read.is_none() || !is_changed || is_last);

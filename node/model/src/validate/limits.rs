@@ -1,4 +1,5 @@
-//! PURE. Checks a command, and the session that it would make, against the limits on sessions.
+//! Checks commands, and the sessions that they produce, against the session limits. This module is pure: it
+//! uses no clock, randomness or I/O.
 
 use crate::session::rotation::GRACE_MS_MAX;
 use crate::session::{AttributeRef, AuthBlock, Body, Members, SessionLimits, Unread};
@@ -62,8 +63,8 @@ pub(crate) fn check_grace(grace_ms: u64) -> Result<(), StepError> {
     within("grace_ms", grace_ms, 0, GRACE_MS_MAX)
 }
 
-/// Checks the content that a session would have after a change, except for its encoded size: see
-/// [`check_encoded`].
+/// Checks the number of attributes, counters, sets and set members after a change. [`check_encoded_size`]
+/// checks the size in bytes.
 pub(crate) fn check_state(body: &Body, unread: &Unread, limits: &SessionLimits) -> Result<(), StepError> {
     at_most("attributes_max", body.attributes.len() + unread.attributes, limits.attributes_max)?;
     at_most("counters_max", body.counters.len() + unread.counters, limits.counters_max)?;

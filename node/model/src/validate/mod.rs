@@ -1,5 +1,5 @@
-//! PURE. Checks of what comes from outside, before anything is changed: from users (`limits`), and
-//! from other replicas or an export (`replicated`).
+//! Validates input before any state changes. `limits` checks client commands, and `replicated` checks states
+//! from other replicas or from an export. This module is pure: it uses no clock, randomness or I/O.
 
 pub mod limits;
 pub mod replicated;

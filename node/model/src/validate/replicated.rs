@@ -1,47 +1,48 @@
-//! PURE. Checks the dots and timestamps in a fragment or state that this node has not made.
+//! Checks the dots and timestamps in fragments and states that come from other nodes.
 //!
-//! Only the origin of a dot may use it, and only once. If a state named dots that their origin has
-//! not used yet, the writes that get these dots later would look as if they had been seen and
-//! replaced, and would be lost. This node knows which of its own dots it has used. Of other origins
-//! it knows only that an entry cannot name later writes of its own origin.
+//! Only a dot's origin may assign it, and only once. If a state referred to dots that are not assigned yet,
+//! the writes that later get those dots would look already overwritten, and would be lost. This node knows
+//! which of its own dots it has assigned. For other origins, it can only check that an entry does not refer
+//! to later writes of its own origin.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use crate::session::{Dot, Origin, Root, Session};
 
-/// Why a fragment or state is invalid.
+/// The reason why a fragment or state from another node is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Invalid {
-    /// It names a write that this node has not made.
+    /// The state refers to a write by this node that this node never made.
     #[error("it refers to a write by this node that this node never made")]
     OfThisNode,
-    /// The fragment of an entry names a later write of the same origin.
+    /// The entry's fragment refers to a later write from the entry's own origin.
     #[error("it refers to a later write from its own origin")]
     LaterThanItself,
-    /// The fragment of another node changes this node's share of a counter.
+    /// Another node's fragment changes this node's share of a counter.
     #[error("it changes this node's share of a counter")]
     ShareOfThisNode,
 }
 
-/// The writes that this node has made in the partition since its start.
+/// The writes that this node has made in a partition since startup.
 #[derive(Debug, Clone, Copy)]
 pub struct Own {
     pub origin: Origin,
-    /// The number of the last one.
+    /// The sequence number of this node's latest write in the partition.
     pub seq: u64,
 }
 
-/// Checks the fragment of a log entry that a peer has sent.
+/// Checks that the fragment of a peer's log entry contains no forged writes or counter shares.
 pub fn validate_fragment(fragment: &Session, entry: Dot, own: Own) -> Result<(), Invalid> {
     validate_state(fragment, own)?;
     let later = |dot: Dot| dot.origin == entry.origin && dot.seq > entry.seq;
     if any_dot(fragment, later) {
         return Err(Invalid::LaterThanItself);
     }
-    // The entry of an import has a whole state as its fragment, with the counter shares of all
-    // nodes.
+    // An import's fragment is a complete state, which legitimately has the counter shares of all nodes.
     if fragment.complete {
         return Ok(());
     }
-    // Any other fragment has only the counter share of its own origin.
+    // Any other fragment may contain only its own origin's counter share.
     if entry.origin == own.origin {
         return Ok(());
     }
@@ -52,13 +53,13 @@ pub fn validate_fragment(fragment: &Session, entry: Dot, own: Own) -> Result<(),
     Ok(())
 }
 
-/// Checks a full state.
+/// Checks that a state does not refer to local writes that this node never made.
 pub fn validate_state(state: &Session, own: Own) -> Result<(), Invalid> {
     let invented = |dot: Dot| dot.origin == own.origin && dot.seq > own.seq;
     if any_dot(state, invented) { Err(Invalid::OfThisNode) } else { Ok(()) }
 }
 
-/// The newest time in a fragment or state, as a timestamp.
+/// Returns the highest timestamp in a fragment or state, including the time of its last touch.
 pub fn newest_hlc(session: &Session) -> u64 {
     let body = match &session.root {
         Root::Revoked(revocation) => return revocation.stamp.hlc.max(session.birth.created.hlc),
@@ -82,8 +83,8 @@ pub fn newest_hlc(session: &Session) -> u64 {
         .fold(session.birth.created.hlc.max(seen).max(lapsed), u64::max)
 }
 
-/// True if `is_such` holds for any dot of the session's partition in it. The principal epochs of a
-/// login are left out: they name dots of another partition.
+/// Returns whether `predicate` is true for any dot in the session. A login's principal epochs are skipped,
+/// because their dots belong to another partition.
 fn any_dot(session: &Session, is_such: impl Fn(Dot) -> bool) -> bool {
     let body = match &session.root {
         Root::Revoked(revocation) => return is_such(revocation.dot()),

@@ -1,7 +1,7 @@
-//! Pub/sub, at this node and across all others.
+//! Pub/sub across all nodes of the cluster.
 //!
-//! As in Redis, channels do not belong to a database. But each message belongs to the namespace in which it was published,
-//! and reaches only the subscribers that have a grant there.
+//! As in Redis, channels do not belong to a database. However, each message belongs to the namespace in which
+//! it was published, and only subscribers with a grant for that namespace receive it.
 
 mod pattern;
 mod subscriptions;
@@ -23,20 +23,21 @@ pub(super) use self::subscriptions::{Kind, Subscriber};
 use super::error::{Answer, error};
 use super::protocol::Reply;
 
-/// The name of a channel or a pattern.
+/// The maximum length of a channel name or pattern, in bytes.
 pub(super) const NAME_BYTES_MAX: usize = 64 << 10;
-/// Channels and patterns of one client.
+/// The maximum number of channels and patterns that one client can subscribe to.
 const SUBSCRIPTIONS_MAX: usize = 1_024;
 
-/// The event that a key has ended by its time-out.
+/// The name of the keyspace event for an expired key.
 pub(super) const EXPIRED: &str = "expired";
 
-/// For how many looks other nodes are told messages after they have said that somebody listens there.
+/// The number of ticks for which this node broadcasts its messages after another node has announced
+/// subscribers.
 const LOOKS_ELSEWHERE: u32 = 100;
-/// After how many looks they are told again that somebody listens here.
+/// The number of ticks between two announcements that this node has subscribers.
 const LOOKS_BETWEEN: u32 = 20;
-/// For how many looks an expiry is remembered, because several nodes may report it. A second expiry of the same key
-/// within that time is taken for the first.
+/// The number of ticks for which `expired` events are deduplicated, because several nodes may report the same
+/// expiry. If a key expires twice within this window, the second event is dropped.
 const LOOKS_EXPIRED: u32 = 9;
 
 #[derive(Clone)]
@@ -56,30 +57,31 @@ impl Message {
     }
 }
 
-/// The database that the name of a key event channel contains.
+/// Parses the database number from a `__keyevent@N__` or `__keyspace@N__` channel name.
 pub(super) fn database_of(channel: &[u8]) -> Option<usize> {
     let rest = channel.strip_prefix(b"__keyevent@").or_else(|| channel.strip_prefix(b"__keyspace@"))?;
     str::from_utf8(rest.split(|byte| *byte == b'_').next()?).ok()?.parse().ok()
 }
 
-/// Who listens to what.
+/// The node's pub/sub broker. It delivers messages to local subscribers, and broadcasts them to other nodes.
 #[derive(Default)]
 pub(super) struct Channels {
     subscriptions: Mutex<Subscriptions>,
-    /// Whether there are any: looked at by each change of a key.
+    /// Whether `subscriptions` is non-empty. Every key write checks this flag, so it is readable without the
+    /// lock.
     are_heard: AtomicBool,
-    /// How many more looks somebody listens at another node.
+    /// The number of ticks for which another node is still assumed to have subscribers.
     heard_elsewhere: AtomicU32,
     looks: AtomicU32,
     expired: Mutex<RecentExpiries>,
-    /// Reaches them. None where there are no others.
+    /// Sends broadcasts to the other nodes. `None` in unit tests, which have no other nodes.
     others: Option<Arc<Replication>>,
 }
 
-/// Hashes of the expiry events that were delivered.
+/// The hashes of recently delivered `expired` events, for deduplication.
 #[derive(Default)]
 struct RecentExpiries {
-    /// With the number of the look.
+    /// The tick number and hash of each event, oldest first.
     in_order: VecDeque<(u32, u128)>,
     events: BTreeSet<u128>,
 }
@@ -89,12 +91,13 @@ impl Channels {
         Self { others: Some(others), ..Self::default() }
     }
 
-    /// Whether nobody listens to anything at any node: then nobody needs to make a message.
+    /// Returns whether no node has a subscriber, in which case events do not need to be generated.
     pub(super) fn are_silent(&self) -> bool {
         !self.are_heard.load(Ordering::Relaxed) && self.heard_elsewhere.load(Ordering::Relaxed) == 0
     }
 
-    /// Looked after ten times a second: other nodes know whether somebody listens here.
+    /// Advances the broker's timers, and periodically announces to the other nodes that this node has
+    /// subscribers. The server calls this ten times per second.
     pub(super) fn look(&self) {
         let one_less = |looks: u32| looks.checked_sub(1);
         let _ = self.heard_elsewhere.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
@@ -104,7 +107,8 @@ impl Channels {
         }
     }
 
-    /// Handles another node's broadcast. `namespaces` are those of the databases.
+    /// Handles a message or a subscriber announcement from another node. `namespaces` lists the namespace of
+    /// each database.
     pub(super) fn hear(&self, broadcast: Broadcast, namespaces: &[String]) {
         let Broadcast::Message { mut namespace, channel, message: payload } = broadcast else {
             return self.heard_elsewhere.store(LOOKS_ELSEWHERE, Ordering::Relaxed);
@@ -119,7 +123,7 @@ impl Channels {
         }
     }
 
-    /// Sends a message to all subscribers, and returns how many of them are at this node.
+    /// Publishes a message to the subscribers on all nodes. Returns the number of receivers on this node.
     pub(super) fn publish(&self, message: Message) -> usize {
         if !self.is_new(&message) {
             return 0;
@@ -138,7 +142,8 @@ impl Channels {
         }
     }
 
-    /// False for the event that a key has expired if it was told before: each node tells it that has seen the key.
+    /// Returns `false` if the message repeats a recent `expired` event, and records new `expired` events.
+    /// Duplicates occur because every node that tracks a key reports its expiry.
     fn is_new(&self, Message { namespace, channel, payload }: &Message) -> bool {
         let is_expiry = channel.starts_with(b"__keyevent@") && channel.ends_with(b":expired")
             || channel.starts_with(b"__keyspace@") && payload == EXPIRED;
@@ -161,22 +166,25 @@ impl Channels {
         is_new
     }
 
-    /// How many clients at this node would receive a message.
+    /// Returns the number of subscriptions on this node that would receive `message`.
     pub(super) fn receivers(&self, message: &Message) -> usize {
         self.subscriptions.lock().count_receivers(message)
     }
 
-    /// How many clients listen to a channel in a namespace.
+    /// Returns the number of clients on this node that subscribe to `channel` and have a grant for
+    /// `namespace`.
     pub(super) fn listeners(&self, namespace: &str, channel: &Bytes) -> usize {
         self.subscriptions.lock().count_subscribers(namespace, channel)
     }
 
-    /// How many patterns are listened to in a namespace.
+    /// Returns the number of distinct patterns among this node's subscribers that have a grant for
+    /// `namespace`.
     pub(super) fn patterns(&self, namespace: &str) -> usize {
         self.subscriptions.lock().count_patterns(namespace)
     }
 
-    /// Adds a subscription. `create` makes the subscriber if this is the connection's first.
+    /// Subscribes a connection to a channel or pattern. Calls `create` if this is the connection's first
+    /// subscription.
     pub(super) fn subscribe(
         &self,
         subscriber: &mut Option<Subscriber>,
@@ -191,6 +199,8 @@ impl Channels {
             ));
         }
         self.change(|subscriptions| subscriptions.add(subscriber.get_or_insert_with(create), kind, name));
+        // Announce the subscriber immediately. Other nodes broadcast their messages only after an
+        // announcement.
         self.tell_others(Broadcast::Listening);
         Ok(told(
             if kind == Kind::Channel { "subscribe" } else { "psubscribe" },
@@ -199,7 +209,8 @@ impl Channels {
         ))
     }
 
-    /// Ends one subscription, or all of a kind. There is a reply for each.
+    /// Removes the named subscriptions, or all subscriptions of `kind` if `names` is empty. Returns one reply
+    /// per name, and always at least one reply.
     pub(super) fn unsubscribe(
         &self,
         subscriber: &mut Option<Subscriber>,
@@ -224,7 +235,7 @@ impl Channels {
         replies
     }
 
-    /// Forgets a client that has gone.
+    /// Removes all subscriptions of a connection that has closed or was reset.
     pub(super) fn leave(&self, mut subscriber: Option<Subscriber>) {
         if subscriber.is_some() {
             self.unsubscribe(&mut subscriber, Kind::Channel, &[]);

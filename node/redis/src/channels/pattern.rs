@@ -1,19 +1,24 @@
-//! PURE. Patterns of Redis: `*`, `?`, `[a-c]`, `[^a]` and `\`.
+//! Matches Redis glob patterns: `*`, `?`, `[a-c]`, `[^a]` and `\` escapes.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
-/// The steps that one command may spend on patterns: some tens of milliseconds.
+/// The maximum number of matching steps per command, which take a few tens of milliseconds.
 pub(crate) const STEPS_MAX: usize = 16 << 20;
 
-/// Whether a name matches; `None` if the steps run out. Their number can reach the product of both lengths.
+/// Returns whether `name` matches `pattern`, or `None` if the budget in `steps_left` runs out. In the worst
+/// case, the number of steps is the product of the two lengths.
 pub(crate) fn matches(pattern: &[u8], name: &[u8], steps_left: &mut usize) -> Option<bool> {
     let mut spend = |steps: usize| {
         *steps_left = steps_left.saturating_sub(steps);
         (*steps_left > 0).then_some(())
     };
     let (mut at, mut position) = (0, 0);
-    // Where the last star stands, and what it has taken so far.
+    // The backtracking point: the index of the last `*` in the pattern, and the index in the name up to which
+    // it has matched.
     let mut star: Option<(usize, usize)> = None;
     while position < name.len() {
-        // A set is scanned to its end, which the pattern's length bounds.
+        // Matching a character class scans the whole class, so charge for the rest of the pattern as an upper
+        // bound.
         spend(if pattern.get(at) == Some(&b'[') { pattern.len() - at } else { 1 })?;
         if &pattern[at..] == b"*" {
             return Some(true);
@@ -26,6 +31,8 @@ pub(crate) fn matches(pattern: &[u8], name: &[u8], steps_left: &mut usize) -> Op
         match (one(&pattern[at..], name[position]), star) {
             (Some(length), _) => (at, position) = (at + length, position + 1),
             (None, Some((star_at, taken))) => {
+                // Backtrack: let the last `*` match one more byte. Earlier stars never need to be retried,
+                // because the last one can absorb any extra bytes.
                 star = Some((star_at, taken + 1));
                 (at, position) = (star_at + 1, taken + 1);
             }
@@ -36,7 +43,7 @@ pub(crate) fn matches(pattern: &[u8], name: &[u8], steps_left: &mut usize) -> Op
     spend(stars).map(|()| at + stars == pattern.len())
 }
 
-/// How long the part of a pattern is that takes this byte.
+/// Matches the first element of `pattern` against `byte`. Returns the element's length if it matches.
 fn one(pattern: &[u8], byte: u8) -> Option<usize> {
     match pattern {
         [] => None,
@@ -46,7 +53,7 @@ fn one(pattern: &[u8], byte: u8) -> Option<usize> {
             let is_negated = set.first() == Some(&b'^');
             let set = &set[usize::from(is_negated)..];
             let (mut is_in, mut at) = (false, 0);
-            // A set that is not closed ends with the pattern.
+            // An unterminated character class extends to the end of the pattern.
             while at < set.len() && set[at] != b']' {
                 let (first, last, length) = match &set[at..] {
                     [b'\\', escaped, ..] => (*escaped, *escaped, 2),

@@ -1,4 +1,4 @@
-//! Who subscribes to what at this node, and the delivery to them.
+//! Tracks this node's pub/sub subscriptions, and delivers messages to the subscribers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -12,22 +12,24 @@ use tokio::sync::mpsc;
 use super::{Message, STEPS_MAX, matches};
 use crate::protocol::Reply;
 
-/// Messages that wait for one client. One that is further behind loses its connection, as with Redis.
+/// The maximum number of queued messages per subscriber. As in Redis, a subscriber that falls further behind
+/// is disconnected.
 const MESSAGES_MAX: usize = 1_024;
-/// A subscriber whose patterns need more steps for one message loses its connection, because the publisher does the work.
+/// The maximum number of steps for matching one subscriber's patterns against one message. A subscriber that
+/// needs more is disconnected, because matching delays the publisher.
 const SUBSCRIBER_STEPS_MAX: usize = 1 << 20;
-/// The same limit once the message has used up [`STEPS_MAX`].
+/// The reduced per-subscriber step limit, which applies once a message has used [`STEPS_MAX`] steps in total.
 const SUBSCRIBER_STEPS_MIN: usize = 1 << 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// One channel.
+    /// A subscription to one channel (`SUBSCRIBE`).
     Channel,
-    /// All whose names match.
+    /// A subscription to all channels that match a glob pattern (`PSUBSCRIBE`).
     Pattern,
 }
 
-/// The connection's end of its subscriptions.
+/// A connection's subscriptions, and the receiving end of its message queue.
 pub(crate) struct Subscriber {
     mailbox: Arc<Mailbox>,
     messages: mpsc::Receiver<(Reply, Charge)>,
@@ -35,7 +37,7 @@ pub(crate) struct Subscriber {
     name_bytes: Charge,
 }
 
-/// The publishers' end.
+/// The sending end of a subscriber's message queue, which publishers use.
 struct Mailbox {
     id: i64,
     caller: Mutex<Caller>,
@@ -51,7 +53,8 @@ impl Subscriber {
         Self { mailbox, messages, names: BTreeSet::new(), name_bytes }
     }
 
-    /// The connection has logged in as another user.
+    /// Updates the identity whose grants are checked for each message, after the connection authenticates
+    /// again.
     pub(crate) fn set_caller(&self, caller: Caller) {
         *self.mailbox.caller.lock() = caller;
     }
@@ -62,12 +65,16 @@ impl Subscriber {
 }
 
 impl Mailbox {
-    /// Messages contain session IDs, which let their holder act as the user. The grant is checked for each message, so
-    /// its removal reaches existing subscriptions.
+    /// Returns whether the subscriber is still connected and has a grant for `namespace`.
+    ///
+    /// Messages can contain session IDs, which are credentials. The grant is therefore checked for each
+    /// message, so that revoking it also affects existing subscriptions.
     fn may_receive(&self, namespace: &str) -> bool {
         !self.account.evicted().is_cancelled() && self.caller.lock().has_role(Role::App, namespace)
     }
 
+    /// Queues a message, or disconnects the subscriber if its queue is full. Returns whether the subscriber
+    /// is still connected.
     fn send(&self, message: Reply) -> bool {
         let charge = self.account.charge(message.bytes());
         if self.messages.try_send((message, charge)).is_err() {
@@ -84,7 +91,7 @@ impl Mailbox {
 #[derive(Default)]
 pub(super) struct Subscriptions {
     channels: HashMap<Bytes, BTreeMap<i64, Arc<Mailbox>>>,
-    /// By connection.
+    /// The mailbox and the patterns of each pattern subscriber, by connection ID.
     patterns: BTreeMap<i64, (Arc<Mailbox>, BTreeSet<Bytes>)>,
 }
 
@@ -134,7 +141,7 @@ impl Subscriptions {
         }
     }
 
-    /// Returns how many subscriptions have received the message.
+    /// Delivers a message to all matching subscriptions, and returns the number of successful deliveries.
     pub(super) fn deliver(&self, message: &Message) -> usize {
         let send = |(mailbox, pattern): &(&Mailbox, Option<&Bytes>)| {
             let mut parts = vec![Reply::bulk(if pattern.is_some() { "pmessage" } else { "message" })];
@@ -150,12 +157,12 @@ impl Subscriptions {
         self.matching(message).len()
     }
 
-    /// The subscribers of a channel that receive the messages of a namespace.
+    /// Returns the number of subscribers to `channel` that have a grant for `namespace`.
     pub(super) fn count_subscribers(&self, namespace: &str, channel: &Bytes) -> usize {
         self.of_channel(namespace, channel).count()
     }
 
-    /// The distinct patterns of the subscribers that receive the messages of a namespace.
+    /// Returns the number of distinct patterns among the subscribers that have a grant for `namespace`.
     pub(super) fn count_patterns(&self, namespace: &str) -> usize {
         self.with_patterns(namespace).flat_map(|(_, patterns)| patterns).collect::<BTreeSet<_>>().len()
     }
@@ -172,7 +179,8 @@ impl Subscriptions {
         self.patterns.values().filter(move |(mailbox, _)| mailbox.may_receive(namespace))
     }
 
-    /// The subscriptions that a message goes to, each with its pattern.
+    /// Returns the mailbox of each subscription that matches `message`, and the pattern if it is a pattern
+    /// subscription. Disconnects subscribers whose patterns exceed the step limit.
     fn matching<'a>(&'a self, message: &'a Message) -> Vec<(&'a Mailbox, Option<&'a Bytes>)> {
         let Message { namespace, channel, .. } = message;
         let mut found: Vec<_> = self.of_channel(namespace, channel).map(|mailbox| (mailbox, None)).collect();

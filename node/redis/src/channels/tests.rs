@@ -55,7 +55,7 @@ fn an_expiry_that_several_nodes_tell_is_told_once_and_a_later_one_again() {
     let channels = Channels::default();
     let (mut ears, _) = subscribe(&channels, 1, &[(Kind::Pattern, "*")]);
     let expired = message("__keyevent@0__:expired", "key");
-    // As a node of an earlier release sends it.
+    // Nodes of earlier releases send an empty namespace.
     let hear = |channel: &'static str| {
         let broadcast =
             Broadcast::Message { namespace: String::new(), channel: channel.into(), message: "key".into() };

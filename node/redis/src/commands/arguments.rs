@@ -1,14 +1,16 @@
-//! PURE. Parses the arguments of commands as Redis 7.0 does.
+//! Parses command arguments as Redis 7.0 does.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::borrow::Cow;
 
 use crate::error::{Answer, NOT_AN_INTEGER, SYNTAX, error};
 use crate::protocol::Reply;
 
-/// The longest text of a client that an error repeats.
+/// The maximum number of bytes of client input that an error message quotes.
 const REPEATED_BYTES_MAX: usize = 64;
 
-/// A word in uppercase, for comparison.
+/// Converts a subcommand or option name to uppercase for case-insensitive matching. Truncates long input.
 pub(super) fn name_of(part: &[u8]) -> Cow<'_, str> {
     let mut name = String::from_utf8_lossy(&part[..part.len().min(REPEATED_BYTES_MAX)]);
     if name.bytes().any(|byte| byte.is_ascii_lowercase()) {
@@ -17,7 +19,7 @@ pub(super) fn name_of(part: &[u8]) -> Cow<'_, str> {
     name
 }
 
-/// The name of a command or an option, as an error may repeat it.
+/// Truncates and escapes a command or option name, so that an error message can quote it.
 pub(super) fn text(part: &[u8]) -> String {
     part[..part.len().min(REPEATED_BYTES_MAX)].escape_ascii().to_string()
 }
@@ -30,14 +32,14 @@ pub(super) fn wrong_count<T>(command: &str) -> Answer<T> {
     error(format!("ERR wrong number of arguments for '{command}' command"))
 }
 
-/// A 64-bit integer in its only spelling: no plus sign, no leading zero, no space.
+/// Parses a 64-bit integer in canonical form: without a plus sign, leading zeros or spaces.
 pub(super) fn integer(part: &[u8]) -> Answer<i64> {
     let is_canonical = matches!(part, [b'0'] | [b'1'..=b'9', ..] | [b'-', b'1'..=b'9', ..]);
     let number = str::from_utf8(part).ok().filter(|_| is_canonical).and_then(|text| text.parse().ok());
     number.map_or_else(|| error(NOT_AN_INTEGER), Ok)
 }
 
-/// How a time is given: in seconds or milliseconds, from now or since the Unix epoch.
+/// The format of an expiry argument: in seconds or milliseconds, and relative to now or to the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TimeForm {
     Ex,
@@ -47,7 +49,7 @@ pub(super) enum TimeForm {
 }
 
 impl TimeForm {
-    /// The time in milliseconds since the Unix epoch.
+    /// Converts an expiry argument in this format to milliseconds since the Unix epoch. Fails on overflow.
     pub(super) fn at_ms(self, time: i64, now_ms: u64, command: &str) -> Answer<i64> {
         let unit_ms = if matches!(self, Self::Ex | Self::ExAt) { 1_000 } else { 1 };
         let base_ms = if matches!(self, Self::Ex | Self::Px) { now_ms } else { 0 };
@@ -55,7 +57,8 @@ impl TimeForm {
         at_ms.map_or_else(|| invalid_time(command), Ok)
     }
 
-    /// As [`Self::at_ms`] for `SET` and its relatives, which accept only positive numbers.
+    /// Parses an expiry argument of `SET` or a similar command, which must be positive. Returns milliseconds
+    /// since the Unix epoch.
     pub(super) fn parse_positive(self, part: &[u8], now_ms: u64, command: &str) -> Answer<u64> {
         match integer(part)? {
             time @ 1.. => Ok(self.at_ms(time, now_ms, command)?.unsigned_abs()),
@@ -68,13 +71,13 @@ fn invalid_time<T>(command: &str) -> Answer<T> {
     error(format!("ERR invalid expire time in '{command}' command"))
 }
 
-/// The options of `SET` and `GETEX`, in any order.
+/// The parsed options of a `SET` or `GETEX` command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Options<'a> {
-    /// `XX` demands that the key exists, `NX` that it does not.
+    /// `Some(true)` for `XX` (the key must exist), and `Some(false)` for `NX` (the key must not exist).
     pub(super) must_exist: Option<bool>,
     pub(super) returns_old: bool,
-    /// `KEEPTTL` for `SET`, `PERSIST` for `GETEX`.
+    /// Whether the command has the `KEEPTTL` option (for `SET`) or the `PERSIST` option (for `GETEX`).
     pub(super) has_ttl_flag: bool,
     pub(super) time: Option<(TimeForm, &'a [u8])>,
 }
@@ -107,7 +110,8 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// When the key is to expire, in milliseconds since the Unix epoch.
+    /// Returns the requested expiry time in milliseconds since the Unix epoch, or `None` if there is no
+    /// expiry option.
     pub(super) fn expiry_ms(&self, now_ms: u64, command: &str) -> Answer<Option<u64>> {
         self.time.map(|(form, time)| form.parse_positive(time, now_ms, command)).transpose()
     }

@@ -1,4 +1,4 @@
-//! Commands about channels.
+//! The pub/sub commands: `SUBSCRIBE` and its variants, `PUBLISH` and `PUBSUB`.
 
 use bytes::Bytes;
 use sojourn_replication::Broadcast;
@@ -13,11 +13,13 @@ use crate::connection::Connection;
 use crate::error::{Answer, error};
 use crate::protocol::Reply;
 
-/// What a client may still send while it has subscriptions in RESP2.
+/// The commands that a RESP2 client may send while it is subscribed, in addition to `PING` and the
+/// subscription commands.
 const WHILE_LISTENING: [&str; 3] = ["quit", "reset", "hello"];
 
 impl Connection {
-    /// The replies to a command about the client's subscriptions. `None`: it is about something else.
+    /// Handles the subscribe and unsubscribe commands, and the restrictions of RESP2 subscribed mode. Returns
+    /// `None` if the command should be dispatched normally.
     pub(crate) fn of_subscriptions(&mut self, command: Command, names: &[Bytes]) -> Option<Vec<Reply>> {
         let (kind, begins) = match command.name {
             _ if self.multi.is_open() => return None,
@@ -49,9 +51,11 @@ impl Connection {
 }
 
 impl Client {
-    /// Subscribers often stay in database 0 whichever one they use, so a grant in any database is enough.
+    /// Checks the grant and the rate limit for a subscription. A grant for any database is enough, because
+    /// subscribers often stay in database 0 even if the application uses another one.
     fn admit_subscription(&self, command: Command, names: &[Bytes]) -> Answer<()> {
-        // Sentinel clients subscribe to events such as `+switch-master`, also with a read-only user.
+        // Sentinel clients subscribe to events such as `+switch-master` even as read-only users, so only the
+        // rate limit applies.
         if names.iter().all(|name| name.starts_with(b"+") || name.starts_with(b"-")) {
             return Ok(self.caller.throttle()?);
         }
@@ -66,7 +70,8 @@ impl Client {
         Ok(())
     }
 
-    /// A key event belongs to the database in its channel's name, so that no other tenant can forge it.
+    /// Builds a message to publish, and checks its size. A keyspace event gets the namespace of the database
+    /// in its channel name, so that other tenants cannot forge it.
     pub(super) fn message(&self, channel: Bytes, payload: Bytes) -> Answer<Message> {
         let named = database_of(&channel).and_then(|database| self.shared.namespaces.get(database));
         let message = Message {
@@ -84,6 +89,7 @@ impl Client {
         Ok(message)
     }
 
+    /// Runs `PUBLISH` or `PUBSUB`. `parts` contains the arguments without the command name.
     pub(crate) fn of_channels(&self, command: Command, parts: &[Bytes]) -> Answer {
         let channels = &self.shared.channels;
         if let ("publish", [channel, payload]) = (command.name, parts) {

@@ -1,4 +1,4 @@
-//! Commands about a whole database.
+//! Commands that operate on a whole database: `KEYS`, `SCAN`, `DBSIZE`, `FLUSHDB` and `FLUSHALL`.
 
 use sojourn_model::session::Key;
 use sojourn_service::access::Role;
@@ -12,12 +12,13 @@ use crate::error::{Answer, SYNTAX, error};
 use crate::keyspace::check_reply_bytes;
 use crate::protocol::Reply;
 
-/// Records that one `SCAN` examines by default, and at most.
+/// The number of records that one `SCAN` examines if it has no `COUNT` option.
 const COUNT: usize = 10;
 const COUNT_MAX: usize = 1_000;
-/// Keys in one reply to `KEYS`, which is built before it is sent.
+/// The maximum number of keys in a `KEYS` reply. The whole reply is built in memory before it is sent.
 const KEYS_MAX: usize = 100_000;
-/// Clients keep a cursor as a floating-point number, which holds so many bits.
+/// The width of a `SCAN` cursor in bits. Some clients store the cursor in an `f64`, which is exact up to 53
+/// bits.
 const CURSOR_BITS: u32 = 53;
 
 pub(super) fn is_flush_mode(options: Args<'_>) -> bool {
@@ -98,7 +99,9 @@ impl Client {
         Ok(Reply::Array(vec![Reply::bulk(last.map_or(0, cursor_of).to_string()), Reply::Array(names)]))
     }
 
-    /// The matching names among some records, and where to continue. Never a silently incomplete list.
+    /// Scans up to `count` records, and returns the key names that match `pattern` and the position to resume
+    /// from. Fails if the pattern may match keys whose names are not stored, instead of returning an
+    /// incomplete list.
     async fn list(
         &self,
         permit: &Permit<'_>,
@@ -125,7 +128,8 @@ impl Client {
     }
 }
 
-/// What every name that matches a pattern starts with.
+/// Returns the literal text before the first wildcard of `pattern`. Every matching name starts with this
+/// prefix.
 fn literal_prefix(mut pattern: &[u8]) -> Vec<u8> {
     let mut prefix = Vec::new();
     loop {
@@ -139,12 +143,14 @@ fn literal_prefix(mut pattern: &[u8]) -> Vec<u8> {
     }
 }
 
-/// The first bits of a record key. Two records have the same ones once in many million clusters.
+/// Converts a record key to a `SCAN` cursor by keeping its leading `CURSOR_BITS` bits. Record keys are
+/// hashes, so collisions are extremely unlikely.
 fn cursor_of(Key(key): Key) -> u64 {
+    // Cursor 0 is reserved for the start and the end of a scan.
     ((u128::from_be_bytes(key) >> (u128::BITS - CURSOR_BITS)) as u64).max(1)
 }
 
-/// The last record key with these first bits.
+/// Returns the highest record key that starts with the cursor's bits. A scan resumes after this key.
 fn last_of(cursor: u64) -> Key {
     let first = u128::from(cursor.min((1 << CURSOR_BITS) - 1)) << (u128::BITS - CURSOR_BITS);
     Key((first | u128::MAX >> CURSOR_BITS).to_be_bytes())

@@ -1,4 +1,6 @@
-//! PURE. Commands on hashes.
+//! The hash commands, such as `HSET` and `HGETALL`.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use super::arguments::{integer, wrong_count};
 use super::strings::OVERFLOW;
@@ -43,6 +45,7 @@ pub(super) fn hincrby<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outc
 
 pub(super) fn hdel<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
     let key = keys.key(args[1]);
+    // Fails with `WRONGTYPE` if the key is not a hash.
     key.fields()?;
     Ok(key.remove(&args[2..]).into())
 }

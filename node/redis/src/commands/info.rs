@@ -1,4 +1,4 @@
-//! `INFO`.
+//! The `INFO` command.
 
 use std::fmt::{Display, Write as _};
 
@@ -14,7 +14,7 @@ use crate::error::Answer;
 use crate::keyspace::RULES_BY_TAG;
 use crate::protocol::Reply;
 
-/// The sections in the order of the reply, and whether `INFO` without arguments includes them.
+/// The `INFO` sections in reply order. The flag says whether `INFO` without arguments includes the section.
 const SECTIONS: [(&str, bool); 9] = [
     ("Server", true),
     ("Clients", true),
@@ -27,12 +27,12 @@ const SECTIONS: [(&str, bool); 9] = [
     ("Keyspace", true),
 ];
 
-/// The reply of a node that has not opened its data yet.
+/// Returns the `INFO` reply of a node that is still loading its data.
 pub(crate) fn info_while_starting() -> Reply {
     Reply::Text(format!("# Server\r\nredis_version:{REDIS_VERSION}\r\n\r\n# Persistence\r\nloading:1\r\n"))
 }
 
-/// The lines of one section.
+/// The `name:value` lines of one `INFO` section.
 #[derive(Default)]
 struct Fields(String);
 
@@ -84,7 +84,8 @@ impl Client {
                 let bytes = shared.keys.cache_bytes();
                 fields.add("used_memory", bytes);
                 fields.add("used_memory_human", format_args!("{:.2}M", bytes as f64 / f64::from(1 << 20)));
-                // Records that leave the cache stay on disk, so memory does not limit the keys.
+                // Records that are evicted from the cache stay on disk, so memory does not limit the number
+                // of keys.
                 fields.add("maxmemory", 0);
                 fields.add("maxmemory_policy", "noeviction");
             }
@@ -106,7 +107,8 @@ impl Client {
             }
             "Commandstats" => {
                 for CommandCount { name, calls, errors } in counters.commands() {
-                    // Commands are not timed one by one, but parsers expect these fields in this order.
+                    // Commands are not timed individually, but parsers expect all of these fields in this
+                    // order.
                     let value = format!(
                         "calls={calls},usec=0,usec_per_call=0.00,rejected_calls=0,failed_calls={errors}"
                     );
@@ -128,7 +130,8 @@ impl Client {
         fields
     }
 
-    /// How many keys of this database each logout rule covered when they were created.
+    /// Builds the `Logout_rules` section, which counts this database's keys by the logout rule that applied
+    /// when they were created.
     async fn logout_rules(&self) -> Answer<String> {
         let counted = self.shared.keys.count(&self.permit("INFO", Role::Read)?).await?;
         let [unrecorded, by_rule @ ..] = counted.keys_by_tag;

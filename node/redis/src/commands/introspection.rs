@@ -1,4 +1,6 @@
-//! PURE. `COMMAND`: describes the command table to clients.
+//! The `COMMAND` command, which describes the supported commands to clients.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use bytes::Bytes;
 
@@ -48,7 +50,7 @@ fn describe(spec: &Spec) -> Reply {
         Reply::Set(flag.map(Reply::word).into_iter().collect()),
     ];
     fields.extend(first_last_and_step.map(Reply::Integer));
-    // ACL categories, tips, key specifications and subcommands.
+    // The remaining four fields are empty: ACL categories, tips, key specifications and subcommands.
     fields.extend(std::iter::repeat_n(Reply::Set(Vec::new()), 4));
     Reply::Array(fields)
 }

@@ -1,4 +1,6 @@
-//! PURE. Commands on keys of any type.
+//! Commands that work on keys of any type, such as `DEL`, `EXPIRE` and `RENAME`.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use super::arguments::{TimeForm, integer, name_of, text};
 use super::{Args, Outcome};
@@ -37,6 +39,7 @@ fn set_expiry<'t>(keys: &mut Transaction<'_>, args: Args<'_>, form: TimeForm, co
     let now_ms = keys.now_ms();
     let at_ms = u64::try_from(form.at_ms(integer(args[2])?, now_ms, command)?).unwrap_or(0);
     let key = keys.key(args[1]);
+    // A key without a TTL counts as having an infinite TTL, so `GT` never applies to it and `LT` always does.
     let is_excluded = match key.ends_at_ms() {
         Some(old_ms) => nx || gt && at_ms <= old_ms || lt && at_ms >= old_ms,
         None => xx || gt,
@@ -77,7 +80,8 @@ pub(super) fn persist<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outc
     Ok(has_ttl.into())
 }
 
-/// The end of a key after `since_ms`, rounded to a unit; -1 without a TTL, and -2 without the key.
+/// Builds the reply of `TTL` or a similar command: the time from `since_ms` to the key's expiry, rounded to
+/// units of `unit_ms`. The reply is -1 if the key has no TTL, and -2 if the key does not exist.
 fn end<'t>(keys: &mut Transaction<'_>, name: &[u8], since_ms: u64, unit_ms: u64) -> Outcome<'t> {
     let key = keys.key(name);
     let rounded = |at_ms: u64| {
@@ -103,7 +107,8 @@ pub(super) fn pexpiretime<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> 
     end(keys, args[1], 0, 1)
 }
 
-/// Returns whether the content was moved.
+/// Renames the key `from` to `to`. Returns `false` if the names are equal, or if `to` exists and `overwrites`
+/// is false.
 fn move_key(keys: &mut Transaction<'_>, from: &[u8], to: &[u8], overwrites: bool) -> Answer<bool> {
     if !keys.key(from).exists() {
         return error("ERR no such key");

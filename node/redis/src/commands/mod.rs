@@ -1,4 +1,4 @@
-//! What each command does. `table` lists them all.
+//! The implementations of the Redis commands. The `table` module lists all supported commands.
 
 mod arguments;
 mod channels;
@@ -25,13 +25,13 @@ pub(super) use table::{COMMANDS, Command, KeyCommand, Kind};
 use super::error::Answer;
 use super::protocol::{Reply, Version};
 
-/// The name of a command, and its arguments.
+/// A command's name, followed by its arguments.
 pub(super) type Args<'a> = &'a [&'a [u8]];
 type Outcome<'t> = Answer<Output<'t>>;
 
-/// The reply of a command on keys.
+/// The reply of a key command, which may borrow a value from the transaction.
 pub(super) enum Output<'t> {
-    /// A value that is copied from the record straight into the connection's buffer.
+    /// A bulk string that is copied directly from the record into the connection's buffer.
     Value(&'t [u8]),
     Reply(Reply),
 }
@@ -81,7 +81,7 @@ fn bulk(value: Option<&[u8]>) -> Reply {
     value.map_or(Reply::Nil, |value| Reply::Bulk(Bytes::copy_from_slice(value)))
 }
 
-/// Owned arguments in the form that commands take.
+/// Borrows owned arguments as the byte slices that command handlers expect.
 pub(super) fn borrowed(parts: &[Bytes]) -> Vec<&[u8]> {
     parts.iter().map(|part| &**part).collect()
 }

@@ -1,7 +1,8 @@
-//! `MULTI`, `EXEC` and `WATCH`.
+//! The transaction commands: `MULTI`, `EXEC`, `DISCARD` and `WATCH`.
 //!
-//! The commands on keys and the scripts of a block run as one transaction. Commands that touch no key, such as `PUBLISH`,
-//! run after its commit. `SELECT` and the commands about a whole database split the block into several transactions.
+//! The key commands and scripts of a `MULTI` block run as one transaction. Commands that use no key, such as
+//! `PUBLISH`, run after that transaction commits. `SELECT` and database-wide commands split the block into
+//! several transactions.
 
 use std::collections::BTreeMap;
 
@@ -21,9 +22,10 @@ use crate::script::Slot;
 const COMMANDS_MAX: usize = 10_000;
 const BYTES_MAX: usize = 16 << 20;
 const WATCHED_KEYS_MAX: usize = 10_000;
-/// How often the scripts of a transaction may list keys.
+/// The maximum number of `KEYS`, `SCAN` and `DBSIZE` results that the scripts of one transaction may fetch.
 const LISTINGS_MAX: usize = 256;
-/// A block with more commands may take long, so it runs like a script.
+/// The maximum number of commands that a transaction runs directly on the async worker thread. A larger
+/// transaction may be slow, so it needs a script slot and runs like a script.
 const INLINE_COMMANDS_MAX: usize = 64;
 
 type Queued = (Command, Vec<Bytes>);
@@ -32,7 +34,7 @@ type Queued = (Command, Vec<Bytes>);
 #[derive(Default)]
 pub(crate) struct Multi {
     queue: Option<Queue>,
-    /// By database.
+    /// The watched keys by database number.
     watched: BTreeMap<u32, Watched>,
     watched_bytes: usize,
 }
@@ -54,12 +56,14 @@ impl Multi {
         self.watched_bytes = 0;
     }
 
-    /// The memory that it holds.
+    /// Returns the memory that the queued commands and the watched key names use, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.queue.as_ref().map_or(0, |queue| queue.bytes) + self.watched_bytes
     }
 
-    /// Notes that a command was rejected before it could be queued, and returns its reply.
+    /// Handles a command that was rejected before it could be queued, and returns its error reply. An open
+    /// `MULTI` block is marked so that `EXEC` fails. If the rejected command is `EXEC` itself, the block is
+    /// discarded.
     pub(crate) fn reject(&mut self, args: Args<'_>, error: Reply) -> Reply {
         let is_exec = args.first().is_some_and(|name| name.eq_ignore_ascii_case(b"exec"));
         match (&error, &mut self.queue) {
@@ -88,7 +92,8 @@ impl Multi {
                 "ERR a transaction may have at most {COMMANDS_MAX} commands and {BYTES_MAX} bytes"
             )),
             Kind::Subscription => error("ERR Command not allowed inside a transaction"),
-            // Each command counts against the rate limit. `EXEC` checks the grants again, in the database of that moment.
+            // Each queued command counts against the rate limit. `EXEC` checks the grants again, for the
+            // database that is selected when the command runs.
             Kind::Keys(on_keys) => client.permit(command.audit_name(), on_keys.role()).map(drop),
             _ => Ok(()),
         };
@@ -139,6 +144,8 @@ impl Connection {
         self.multi.watched_bytes = bytes;
         let watched = self.multi.watched.entry(self.client.database).or_default();
         for (name, version) in versions {
+            // Watching a key again keeps its first version, so that a change between the two `WATCH` commands
+            // still aborts `EXEC`.
             watched.entry(name).or_insert(version);
         }
         Ok(Reply::OK)
@@ -146,6 +153,7 @@ impl Connection {
 
     async fn exec(&mut self, mut commands: &[Queued], mut watched: BTreeMap<u32, Watched>) -> Answer {
         let mut watched_here = watched.remove(&self.client.database).unwrap_or_default();
+        // A transaction covers only one database, so watched keys in other databases are checked beforehand.
         for (database, seen) in watched {
             let client = self.client.in_database(database);
             if client.versions(&client.permit("EXEC", Role::Read)?, seen.keys().cloned().collect()).await?
@@ -157,6 +165,7 @@ impl Connection {
         let mut replies = Vec::with_capacity(commands.len());
         // Once the replies exceed their limit, the remaining commands fail without running.
         let mut reply_bytes = self.client.account.charge(0);
+        // An empty block still needs one iteration to check its watched keys.
         while !commands.is_empty() || !watched_here.is_empty() {
             let splits =
                 |(command, _): &Queued| matches!(command.kind, Kind::Database) || command.name == "select";
@@ -171,9 +180,11 @@ impl Connection {
                 Ok(Some(results)) => results.into_iter(),
                 Ok(None) => return Ok(Reply::NilArray),
                 Err(error) if replies.is_empty() => return Err(error),
-                // Earlier parts are committed, so the client needs their replies.
+                // Earlier segments are already committed, so the client still needs their replies.
                 Err(error) => vec![error; atomic].into_iter(),
             };
+            // Collect the replies in command order. The segment's keyless commands, and the command that
+            // split the block, run only now, after the commit.
             let (part, rest) = commands.split_at(commands.len().min(atomic + 1));
             for (command, parts) in part {
                 let reply = match command.kind {
@@ -184,7 +195,8 @@ impl Connection {
                     },
                 };
                 reply_bytes.set(reply_bytes.bytes() + reply.bytes());
-                // Commands that never wait would otherwise keep other clients from this thread.
+                // Yield periodically, because commands that never wait would otherwise starve other clients
+                // on this thread.
                 tokio::task::consume_budget().await;
                 self.client.count(*command, &reply);
                 replies.push(reply);
@@ -194,14 +206,15 @@ impl Connection {
         Ok(Reply::Array(replies))
     }
 
-    /// Runs one command as a transaction of its own.
+    /// Runs one command as its own transaction.
     pub(crate) async fn run_alone(&mut self, command: Command, parts: &[Bytes]) -> Answer {
         let replies =
             self.run_atomically(command.audit_name(), &[(command, parts.to_vec())], &Watched::new()).await?;
         Ok(replies.and_then(|mut replies| replies.pop()).unwrap_or(Reply::Nil))
     }
 
-    /// The replies of the commands on keys and of the scripts. `None`: a watched key has changed.
+    /// Runs the key commands and scripts in `commands` as one transaction, and returns their replies. Skips
+    /// all other commands. Returns `None` if a watched key has changed.
     async fn run_atomically(
         &mut self,
         audit_name: &'static str,
@@ -223,6 +236,7 @@ impl Connection {
                     declared_keys(args).unwrap_or_default().0.iter().map(|name| Bytes::copy_from_slice(name)),
                 ),
             }
+            // Every script is assumed to write, because its commands are not known in advance.
             access.writes |= !matches!(&command.kind, Kind::Keys(on_keys) if !on_keys.access.writes);
         }
         self.finish_reads_of(&names).await;
@@ -234,13 +248,16 @@ impl Connection {
         let mut slot: Option<Slot> = None;
         let mut evaluation = Evaluation::new(client, &permit);
         let mut listings = 0;
+        // Each iteration runs the whole transaction. It is repeated after waiting for a script slot, or after
+        // fetching a key listing that a script needs.
         while listings <= LISTINGS_MAX {
             let mut lacks_slot = false;
             let run = |keys: &mut Transaction<'_>| {
                 if !may_take_long {
                     return evaluation.run_all(keys, &commands);
                 }
-                // The slot is kept for a run that will be repeated, and released before the commit.
+                // The slot is kept if the run must be repeated with more keys. Otherwise, it is released
+                // before the commit.
                 slot = slot.take().or_else(|| slots.try_acquire(client.user()));
                 lacks_slot = slot.is_none();
                 let mut replies = Err(Reply::Nil);
@@ -252,7 +269,8 @@ impl Connection {
             };
             let outcome = client.transact(&permit, names.clone(), (access, None), watched, run).await;
             if lacks_slot {
-                // Nothing has run, and the keys are unlocked again.
+                // Nothing has run and the keys are unlocked again, so waiting for a slot blocks no other
+                // transaction.
                 slot = Some(slots.acquire(client.user()).await?);
             } else if evaluation.fetch_listing().await? {
                 listings += 1;

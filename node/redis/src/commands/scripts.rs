@@ -1,7 +1,7 @@
-//! Runs scripts inside a transaction.
+//! Runs scripts inside a transaction, and implements the `SCRIPT` command.
 //!
-//! A script runs once if it declares its keys. If it uses other keys, or lists keys, that run is dropped without any
-//! effect, the missing input is fetched, and it runs again.
+//! A script that declares all of its keys runs once. If it uses an undeclared key or lists keys, the run is
+//! discarded without any effect. The missing data is then fetched, and the script runs again.
 
 use std::time::Duration;
 
@@ -19,25 +19,27 @@ use crate::keyspace::{Transaction, check_reply_bytes};
 use crate::protocol::Reply;
 use crate::script::{self, Deadline, Script, TIME_MAX};
 
-/// The messages that the scripts of one transaction may publish, in bytes.
+/// The maximum total size of the messages that one transaction's scripts may publish, in bytes.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
 
-/// The state of one transaction's scripts across its runs.
+/// Runs the commands and scripts of one transaction, and keeps the state that must survive when the
+/// transaction is rerun.
 pub(crate) struct Evaluation<'a> {
     client: &'a Client,
     permit: &'a Permit<'a>,
-    /// `KEYS`, `SCAN` and `DBSIZE` commands with their replies.
+    /// The `KEYS`, `SCAN` and `DBSIZE` commands that scripts have called, with the replies that were fetched
+    /// for them.
     listings: Vec<(Vec<Bytes>, Reply)>,
     missing_listing: Option<(Command, Vec<Bytes>)>,
-    /// `PUBLISH` commands, which take effect after the commit.
+    /// The messages that scripts have published. They are sent only after the commit.
     messages: Vec<Message>,
     message_bytes: usize,
-    /// The scripts of this run and their commands, for the rate limit.
+    /// The number of scripts and script commands in the current run, which count against the rate limit.
     script_commands: u64,
     time_left: Duration,
 }
 
-/// The keys and the other arguments of `EVAL` or `EVALSHA`.
+/// Splits the arguments of `EVAL` or `EVALSHA` into `KEYS` and `ARGV`.
 pub(super) fn declared_keys(args: Args<'_>) -> Answer<(Args<'_>, Args<'_>)> {
     let Ok(count) = usize::try_from(integer(args[2])?) else {
         return error("ERR Number of keys can't be negative");
@@ -61,8 +63,8 @@ impl<'a> Evaluation<'a> {
         }
     }
 
-    /// Runs commands on keys and scripts, and forgets the effects of the previous run. After an error, nothing may be
-    /// committed.
+    /// Discards the effects of the previous run, and then runs the key commands and scripts in order. If this
+    /// fails, the transaction must not be committed.
     pub(super) fn run_all(
         &mut self,
         keys: &mut Transaction<'_>,
@@ -82,7 +84,10 @@ impl<'a> Evaluation<'a> {
             })
         };
         let replies = commands.iter().map(run).collect();
+        // All reruns share one time budget. Only the time spent running counts against it.
         self.time_left = deadline.time_left();
+        // The error only prevents the commit. The caller fetches the listing and reruns, so the client never
+        // sees this error.
         if self.needs_listing() { Err(Reply::Nil) } else { replies }
     }
 
@@ -90,7 +95,8 @@ impl<'a> Evaluation<'a> {
         self.missing_listing.is_some()
     }
 
-    /// Returns whether the last run lacked a listing.
+    /// Runs the `KEYS`, `SCAN` or `DBSIZE` command whose reply the last run needed, and stores the reply.
+    /// Returns `false` if no reply was missing.
     pub(super) async fn fetch_listing(&mut self) -> Answer<bool> {
         let Some((command, parts)) = self.missing_listing.take() else { return Ok(false) };
         let reply = self.client.of_database(command.spec().name, &borrowed(&parts)).await;
@@ -101,16 +107,18 @@ impl<'a> Evaluation<'a> {
         check_reply_bytes(self.listings.iter().map(bytes).sum()).map(|()| true)
     }
 
-    /// Applies what the last run leaves to do.
+    /// Charges the last run's script commands to the rate limit, and publishes its messages if the
+    /// transaction was committed.
     pub(super) fn finish(self, is_committed: bool) {
-        // The permit has counted the first.
+        // The permit has already counted one command.
         self.permit.caller().debit(self.script_commands.saturating_sub(1));
         for message in self.messages.into_iter().filter(|_| is_committed) {
             self.client.shared.channels.publish(message);
         }
     }
 
-    /// The command's own errors are replies. An error is an exceeded limit of the transaction.
+    /// Runs one key command. An error of the command is returned as `Ok` with an error reply. `Err` means
+    /// that the transaction exceeded a limit.
     fn on_keys(&self, keys: &mut Transaction<'_>, on_keys: &KeyCommand, args: Args<'_>) -> Answer {
         if let Err(denied) = self.permit.require(on_keys.role()) {
             return Ok(denied.into());
@@ -121,12 +129,15 @@ impl<'a> Evaluation<'a> {
         keys.charge_input(argument_bytes)?;
         let before = length(keys);
         let reply = on_keys.run(keys, args).map_or_else(|error| error, Output::into_reply);
+        // Short arguments can create a large string, for example with `SETRANGE`, so growth beyond the
+        // argument size is charged too.
         let growth = length(keys).saturating_sub(before);
         keys.charge_input(growth.saturating_sub(argument_bytes))?;
         Ok(reply)
     }
 
-    /// The script's own errors are replies. An error is an exceeded limit.
+    /// Runs `EVAL` or `EVALSHA`. An error of the script is returned as `Ok` with an error reply. `Err` means
+    /// that a limit was exceeded.
     fn eval(
         &mut self,
         keys: &mut Transaction<'_>,
@@ -150,15 +161,17 @@ impl<'a> Evaluation<'a> {
         self.script_commands += 1;
         let mut call = |args: &[&[u8]]| self.call(keys, args).unwrap_or_else(|error| error);
         let reply = script::run(&script, deadline, &mut call)?;
-        // The script may have caught the error of a command that exceeded the limit.
+        // Check the input limit again, because the script may have caught the error of a command that
+        // exceeded it.
         keys.charge_input(0)?;
+        // A script that raised an error is still cached, provided that it compiles.
         if !is_hash && (!matches!(reply, Reply::Error(_)) || script::check(&text).is_ok()) {
             scripts.keep(&text);
         }
         Ok(reply)
     }
 
-    /// `redis.call`.
+    /// Runs a command that a script has issued with `redis.call` or `redis.pcall`.
     fn call(&mut self, keys: &mut Transaction<'_>, args: Args<'_>) -> Answer {
         self.script_commands += 1;
         let command = match Command::parse(args) {
@@ -198,13 +211,15 @@ impl<'a> Evaluation<'a> {
 }
 
 impl Client {
-    /// `SCRIPT`.
+    /// Runs `SCRIPT LOAD`, `SCRIPT EXISTS` or `SCRIPT FLUSH`.
     pub(super) async fn of_script_cache(&self, args: Args<'_>) -> Answer {
         let scripts = &self.shared.scripts;
         let action = name_of(args[1]);
         self.permit("SCRIPT", if action == "FLUSH" { Role::App } else { Role::Read })?;
         match (action.as_ref(), &args[2..]) {
             ("LOAD", [text]) => {
+                // Compiling can be slow and cannot be interrupted, so it needs a slot like running a script
+                // does.
                 let _slot = self.shared.script_slots.acquire(self.user()).await?;
                 let mut checked = Ok(());
                 self.shared.env.spawn.compute(&mut || checked = script::check(text));

@@ -29,7 +29,8 @@ impl Connection {
                 error("ERR No such master with that name")
             }
             ("MASTER", [_]) => Ok(describe_master(master_name, address)),
-            // A node does not know the Redis addresses of the others. Clients then use their configured list.
+            // A node does not know the Redis addresses of other nodes. After an empty reply, clients use
+            // their configured list.
             ("REPLICAS" | "SLAVES" | "SENTINELS", [_]) => Ok(Reply::Array(Vec::new())),
             (
                 known @ ("MASTERS"

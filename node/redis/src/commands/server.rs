@@ -1,4 +1,5 @@
-//! Commands about the connection and the server, most of them sent by clients when they connect.
+//! Connection and server commands, such as `AUTH`, `HELLO` and `CONFIG`. Clients send most of them when they
+//! connect.
 
 use std::sync::Arc;
 
@@ -13,18 +14,19 @@ use crate::connection::Connection;
 use crate::error::{Answer, SYNTAX, error};
 use crate::protocol::{Reply, Version};
 
-/// The version of Redis whose commands these are: clients choose by it.
+/// The Redis version that the server reports. Clients use it to decide which commands are available.
 pub(super) const REDIS_VERSION: &str = "7.0.0";
 
 const NAME_BYTES_MAX: usize = 4 << 10;
 
-/// The setting for events of keys.
+/// The name of the Redis setting that enables keyspace notifications.
 const EVENTS: &str = "NOTIFY-KEYSPACE-EVENTS";
 
 impl Connection {
-    /// `parts` are the arguments, whose number the table has checked.
+    /// Runs a connection or server command. `parts` contains the arguments without the command name. The
+    /// caller has already checked their number.
     pub(crate) async fn of_connection(&mut self, name: &str, parts: &[Bytes]) -> Answer {
-        // Health checks use these two.
+        // Health checks use `PING` and `ROLE`, so both must fail while the node is not ready.
         if matches!(name, "ping" | "role") {
             self.client.shared.check_ready()?;
         }
@@ -54,7 +56,7 @@ impl Connection {
             ("config", [action, names @ ..]) if name_of(action) == "GET" => {
                 Ok(settings(&self.client.shared.config, names))
             }
-            // Subscribers get the events whatever is set.
+            // Keyspace notifications are always enabled, so the value is accepted and ignored.
             ("config", [action, name, _]) if name_of(action) == "SET" && name_of(name) == EVENTS => {
                 Ok(Reply::OK)
             }
@@ -64,7 +66,7 @@ impl Connection {
         }
     }
 
-    /// `HELLO [version [AUTH user password] [SETNAME name]]`
+    /// Runs `HELLO [version [AUTH user password] [SETNAME name]]`.
     async fn hello(&mut self, parts: &[Bytes]) -> Answer {
         let version = match parts.first().map(|version| &**version) {
             None => self.version,
@@ -122,7 +124,7 @@ impl Connection {
             ("GETNAME", []) => Ok(Reply::Bulk(self.name.clone())),
             ("ID", []) => Ok(Reply::Integer(self.id)),
             ("SETINFO", [_, _]) => Ok(Reply::OK),
-            // Of all others clients take an error for "not here".
+            // Clients treat an error from any other subcommand as a missing feature.
             _ => error(unknown("CLIENT", action.as_bytes())),
         }
     }
@@ -139,7 +141,8 @@ impl Connection {
     }
 }
 
-/// The settings that clients and monitoring tools ask for. Spring checks that key events are enabled.
+/// Builds the `CONFIG GET` reply from the few settings that clients and monitoring tools request. For
+/// example, Spring checks that keyspace notifications are enabled.
 fn settings(config: &RedisConfig, patterns: &[Bytes]) -> Reply {
     let settings = [
         ("databases", DATABASES.to_string()),
@@ -160,7 +163,8 @@ fn unknown(command: &str, action: &[u8]) -> String {
     format!("ERR unknown subcommand '{}' for {command}", text(action))
 }
 
-/// The commands that need no connection, so that scripts may call them too.
+/// Runs `PING`, `ECHO` or `TIME`, and returns `None` for any other command. These commands need no connection
+/// state, so scripts can call them too.
 pub(super) fn stateless(name: &str, parts: &[Bytes], now_ms: u64) -> Option<Answer> {
     Some(match (name, parts) {
         ("ping", []) => Ok(Reply::word("PONG")),

@@ -1,4 +1,6 @@
-//! PURE. Commands on sets.
+//! The set commands, such as `SADD` and `SMEMBERS`.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use super::{Args, Outcome};
 use crate::keyspace::{Members, Transaction};
@@ -10,6 +12,7 @@ pub(super) fn sadd<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome
 
 pub(super) fn srem<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
     let key = keys.key(args[1]);
+    // Fails with `WRONGTYPE` if the key is not a set.
     key.members()?;
     Ok(key.remove(&args[2..]).into())
 }

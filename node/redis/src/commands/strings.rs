@@ -1,4 +1,7 @@
-//! PURE. Commands on strings. The table has checked the number of arguments, and `args[0]` is the command's name.
+//! The string commands, such as `GET`, `SET` and `INCR`. In each handler, `args[0]` is the command name, and
+//! the number of arguments has already been checked.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use super::arguments::{Options, TimeForm, integer, wrong_count};
 use super::{Args, Outcome, Output, bulk};
@@ -81,7 +84,7 @@ pub(super) fn getex<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcom
 pub(super) fn mget<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
     let mut values = Vec::with_capacity(args.len() - 1);
     for name in &args[1..] {
-        // Another type has no value here, and is no error.
+        // `MGET` returns nil for a key of another type, instead of an error.
         let value = bulk(keys.key(name).string().unwrap_or(None));
         keys.charge(value.bytes())?;
         values.push(value);
@@ -90,6 +93,7 @@ pub(super) fn mget<'t>(keys: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome
 }
 
 fn set_all(keys: &mut Transaction<'_>, pairs: &[[&[u8]; 2]]) -> Answer<()> {
+    // Check all sizes first, so that a failed command changes no key.
     pairs.iter().try_for_each(|[name, value]| keys.key(name).check_string(value.len()))?;
     pairs.iter().try_for_each(|[name, value]| replace(keys, name, value, None))
 }

@@ -1,4 +1,6 @@
-//! PURE. All commands, with what must be known about each before it runs.
+//! The command table: the name, arity, key positions and access mode of every supported command.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::iter::StepBy;
 use std::ops::{Deref, Range};
@@ -17,7 +19,8 @@ const READ: KeyAccess = KeyAccess { writes: false, looks_up: true, locks_first: 
 const WRITE: KeyAccess = KeyAccess { writes: true, looks_up: false, locks_first: false };
 const READ_WRITE: KeyAccess = KeyAccess { writes: true, looks_up: true, locks_first: false };
 
-/// The commands that session libraries send most come first, because lookup is linear.
+/// All supported commands. Lookup is linear, so the commands that session libraries send most often come
+/// first.
 pub(crate) static COMMANDS: &[Spec] = &[
     on_keys("get", 2, READ, First, strings::get),
     on_keys("set", -3, WRITE, First, strings::set),
@@ -109,25 +112,29 @@ pub(crate) static COMMANDS: &[Spec] = &[
 ];
 
 pub(crate) struct Spec {
-    /// In lowercase.
+    /// The command name in lowercase.
     pub(crate) name: &'static str,
-    /// The number of parts including the name, or its negative minimum, as Redis's `COMMAND` reports it.
+    /// The number of arguments, including the command name. As in Redis's `COMMAND` reply, `-n` means at
+    /// least `n`.
     pub(crate) arity: i32,
     pub(crate) kind: Kind,
 }
 
 pub(crate) enum Kind {
-    /// Runs inside a transaction on its keys.
+    /// A command that reads or writes keys inside a transaction.
     Keys(KeyCommand),
-    /// Runs a script inside a transaction.
+    /// `EVAL` or `EVALSHA`, which runs a script inside a transaction.
     Eval,
-    /// Concerns a whole database or the script cache, and may have to wait.
+    /// A command that operates on a whole database or on the script cache. It waits for all earlier commands
+    /// of the connection.
     Database,
-    /// Starts, ends or guards a `MULTI` block.
+    /// `MULTI`, `EXEC`, `DISCARD` or `WATCH`.
     Multi,
+    /// `PUBLISH` or `PUBSUB`.
     Channels,
+    /// A command that subscribes to or unsubscribes from channels or patterns.
     Subscription,
-    /// Concerns the connection or the server, and never waits.
+    /// A connection or server command. It does not wait for earlier commands.
     Connection,
 }
 
@@ -139,12 +146,12 @@ pub(crate) struct KeyCommand {
 
 type Handler = for<'t> fn(&'t mut Transaction<'_>, Args<'_>) -> Outcome<'t>;
 
-/// Which arguments are keys.
+/// The positions of the key names among a command's arguments.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KeyPositions {
     First,
     All,
-    /// Every other one.
+    /// Every second argument is a key, as in `MSET key value key value`.
     Pairs,
 }
 
@@ -161,7 +168,7 @@ const fn on_keys(
 /// A known command with a valid number of arguments.
 #[derive(Clone, Copy)]
 pub(crate) struct Command {
-    /// In [`COMMANDS`].
+    /// The command's index in [`COMMANDS`].
     pub(crate) index: usize,
 }
 
@@ -178,13 +185,14 @@ impl Command {
     pub(crate) fn parse(args: Args<'_>) -> Answer<Self> {
         let name = args.first().copied().unwrap_or_default();
         let Some(command) = Self::find(name) else {
-            // Redis repeats the arguments, but they may be session IDs.
+            // Redis quotes the arguments here. They are omitted because they may contain session IDs.
             return error(format!("ERR unknown command '{}', with args beginning with: ", text(name)));
         };
         if command.takes(args.len()) { Ok(command) } else { wrong_count(command.name) }
     }
 
-    /// The command of this name, if it is valid with so many parts and then uses exactly one key, its first argument.
+    /// Looks up a command that uses exactly one key. `part_count` includes the command name. Returns `None`
+    /// if the command is unknown, has the wrong number of arguments, or does not use exactly one key.
     #[inline]
     pub(crate) fn with_one_key(name: &[u8], parts: usize) -> Option<(Self, &'static KeyCommand)> {
         let command = Self::find(name).filter(|command| command.takes(parts))?;
@@ -203,7 +211,7 @@ impl Command {
         &COMMANDS[self.index]
     }
 
-    /// The name in upper case, as the audit log has it.
+    /// Returns the command name in uppercase, as it appears in the audit log.
     #[inline]
     pub(crate) fn audit_name(self) -> &'static str {
         static NAMES: LazyLock<Vec<String>> =
@@ -221,7 +229,7 @@ impl Deref for Command {
 }
 
 impl KeyCommand {
-    /// The grant that the command needs in the namespace of its database.
+    /// Returns the role that the command requires in the selected database's namespace.
     pub(crate) fn role(&self) -> Role {
         if self.access.writes { Role::App } else { Role::Read }
     }
@@ -237,7 +245,7 @@ impl KeyCommand {
         (1..end).step_by(if self.positions == Pairs { 2 } else { 1 })
     }
 
-    /// `args` must have passed [`Command::parse`].
+    /// Runs the command's handler in `transaction`. `args` must have been validated by [`Command::parse`].
     #[inline]
     pub(crate) fn run<'t>(&self, transaction: &'t mut Transaction<'_>, args: Args<'_>) -> Outcome<'t> {
         if self.access.looks_up {

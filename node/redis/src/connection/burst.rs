@@ -1,5 +1,5 @@
-//! Starts commands on keys. Each gets a synchronous attempt; one that has to wait continues in a task of its own, so that
-//! the commands behind it do not.
+//! Starts key commands. Each command is first attempted synchronously. A command that must wait continues in
+//! its own task, so that it does not block the commands behind it.
 
 use std::sync::Arc;
 
@@ -19,16 +19,17 @@ use crate::error::Answer;
 use crate::keyspace::Transaction;
 use crate::protocol::{Parts, Reader, Reply, Version};
 
-/// What a connection does after a burst.
+/// The connection's next step after it has started a batch of single-key commands.
 pub(super) enum Next {
     Continue,
-    /// Other connections get a turn first: a pipeline was served.
+    /// Yield to other connections, because the batch was large.
     Yield,
-    /// The next command is not for a burst, or must wait for an earlier one.
+    /// Dispatch the next command individually, because it cannot be batched or must wait for an earlier
+    /// command.
     Execute,
 }
 
-/// A command on keys.
+/// A key command with its arguments.
 #[derive(Clone, Copy)]
 struct Request<'a> {
     command: Command,
@@ -36,7 +37,7 @@ struct Request<'a> {
     args: Args<'a>,
 }
 
-/// A command on one key that is still in the receive buffer.
+/// A single-key command whose arguments are still in the receive buffer.
 struct Received<'a> {
     key: Key,
     command: Command,
@@ -44,7 +45,7 @@ struct Received<'a> {
     parts: Parts<'a>,
 }
 
-/// The command and the name of its key, if it has exactly one.
+/// Returns the command and its key name, or `None` unless it is a valid single-key command.
 #[inline]
 fn parse(parts: Parts<'_>) -> Option<(Command, &'static KeyCommand, &[u8])> {
     let mut parts = parts.iter();
@@ -54,7 +55,8 @@ fn parse(parts: Parts<'_>) -> Option<(Command, &'static KeyCommand, &[u8])> {
 }
 
 impl Connection {
-    /// Starts the commands that have arrived, up to the first that is not about one key.
+    /// Starts the received single-key commands as one batch. Stops at the first other command, at a conflict
+    /// with an in-flight command, or when the pipeline is full.
     pub(super) fn burst(&mut self, reader: &mut Reader) -> Next {
         if !self.is_admitted() || self.multi.is_open() || self.is_listening() {
             return Next::Execute;
@@ -64,7 +66,8 @@ impl Connection {
         let Some(mut batch) = first.and_then(|_| keys.batch(self.client.namespace())) else {
             return Next::Execute;
         };
-        // Room for most replies: a session for `GET`, which has two parts, and a word for the others.
+        // Reserve space for typical replies: a session for a command with one argument, such as `GET`, and a
+        // short status for the others.
         let reply_bytes = |parts: Parts<'_>| if parts.iter().len() == 2 { 768 } else { 8 };
         self.pipeline.tail.reserve(reader.commands().map(reply_bytes).sum());
         let mut tally = keys.counters().redis().tally();
@@ -74,7 +77,8 @@ impl Connection {
         let mut group = SmallVec::<[Received<'_>; PREFETCH_CALLS]>::new();
         let mut args = SmallVec::<[&[u8]; 6]>::new();
         let next = 'burst: loop {
-            // The records of a group are loaded into the CPU's cache together.
+            // Process commands in groups, so that the records of each group are prefetched into the CPU cache
+            // together.
             group.clear();
             while !has_ended && group.len() < PREFETCH_CALLS {
                 match commands.next().and_then(|parts| Some((parts, parse(parts)?))) {
@@ -109,12 +113,14 @@ impl Connection {
                 }
             }
         };
+        // Release the borrows of `reader` before it is advanced.
         drop((batch, tally, group, args, commands));
         reader.skip(started);
         next
     }
 
-    /// Starts a command on any keys, once the earlier commands on those keys have finished.
+    /// Starts a command with any number of keys, after waiting for the earlier commands that conflict with
+    /// it.
     pub(super) async fn start(&mut self, command: Command, on_keys: &'static KeyCommand, args: Args<'_>) {
         let client = &self.client;
         let mut keys: SmallVec<[Key; 1]> =
@@ -135,6 +141,8 @@ impl Connection {
     }
 }
 
+/// Tries to run a single-key command synchronously, and appends its reply to the pipeline. Spawns a task if
+/// the command must wait.
 #[inline]
 fn attempt(
     client: &Arc<Client>,
@@ -172,6 +180,8 @@ fn attempt(
                 Ok(()) => client.report(planner.effects),
                 Err(Stop::Failed(failure)) => outcome = Err(failure.into()),
                 Err(Stop::Wait(wait)) => {
+                    // The attempt may already have written a reply, but it changed nothing. The task produces
+                    // the real reply.
                     pipeline.tail.truncate(start);
                     return spawn(
                         client,
@@ -188,12 +198,14 @@ fn attempt(
     }
     tally.add(command.index, outcome.is_err());
     if let Err(error) = outcome {
+        // The write can fail after the handler has written a success reply, so remove that reply first.
         pipeline.tail.truncate(start);
         error.write(version, &mut pipeline.tail);
     }
 }
 
-/// The task runs to its end even if the client disconnects, so that it releases its locks.
+/// Runs a key command in its own task, and adds its pending reply to the pipeline. The task completes even if
+/// the client disconnects, so that it releases its locks.
 fn spawn(
     client: &Arc<Client>,
     pipeline: &mut Pipeline,
@@ -219,8 +231,10 @@ fn spawn(
         running.count(command, &reply);
         let mut out = Vec::new();
         reply.write(version, &mut out);
+        // The charge travels with the reply, so the reply counts against the memory budget until the pipeline
+        // receives it.
         let charge = running.account.charge(out.len());
-        // An error means that the client has gone.
+        // Sending fails only if the connection has closed.
         drop(done.send((out, charge)));
     };
     client.shared.env.spawn.spawn("redis.command", Box::pin(run));

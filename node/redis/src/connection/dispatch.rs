@@ -1,4 +1,4 @@
-//! Sends a command to the code for its kind.
+//! Dispatches each command to the handler for its kind.
 
 use bytes::Bytes;
 
@@ -7,13 +7,14 @@ use crate::commands::{Command, Kind, borrowed};
 use crate::error::Answer;
 use crate::protocol::Reply;
 
-/// Commands that need no login.
+/// The commands that a client may send before it has authenticated.
 const BEFORE_LOGIN: [&str; 4] = ["auth", "hello", "quit", "reset"];
 
 impl Connection {
     pub(super) async fn execute(&mut self, parts: Vec<Bytes>) {
         let args = borrowed(&parts);
-        // A web page can make a browser send an HTTP request here, whose body would run as commands. Redis does the same.
+        // Close the connection on an HTTP request, as Redis does. A web page can make a browser send a
+        // request to this port, and its body would run as commands.
         if args
             .first()
             .is_some_and(|name| name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:"))
@@ -48,14 +49,15 @@ impl Connection {
             Kind::Connection | Kind::Subscription => {}
             Kind::Multi if matches!(command.name, "multi" | "discard") => {}
             Kind::Database => self.pipeline.finish_earlier(&service, true).await,
-            // Earlier reads of other keys may be waiting for another region. `finish_reads_of` waits for the rest.
+            // Wait only for earlier writes, because reads of unrelated keys may be waiting for another
+            // region. `wait_for_commands_on_keys` later waits for the reads of a transaction's own keys.
             Kind::Eval | Kind::Multi | Kind::Channels => self.pipeline.finish_earlier(&service, false).await,
         }
         let reply = self.run(command, &parts).await.unwrap_or_else(|error| error);
         self.reply(command, &reply);
     }
 
-    /// Runs a command that is not about keys.
+    /// Runs a command to completion and returns its reply. Ordinary key commands do not use this path.
     pub(crate) async fn run(&mut self, command: Command, parts: &[Bytes]) -> Answer {
         match command.kind {
             Kind::Connection => self.of_connection(command.spec().name, &parts[1..]).await,
@@ -66,7 +68,8 @@ impl Connection {
         }
     }
 
-    /// Waits for the earlier commands on some keys, before a transaction writes them.
+    /// Waits for the in-flight commands that use any of the named keys, so that a transaction can write those
+    /// keys.
     pub(crate) async fn finish_reads_of(&mut self, names: &[Bytes]) {
         if self.pipeline.is_waiting() {
             let client = &self.client;

@@ -1,4 +1,4 @@
-//! Authenticates a connection, and ends it when its password changes.
+//! Authenticates a connection, and closes it when its password changes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +12,13 @@ use crate::client::Client;
 use crate::error::{Answer, TOO_MANY_CLIENTS, error};
 use crate::protocol::Reply;
 
-/// The user of a client that has not named one.
+/// The user name for a client that does not specify one.
 pub(super) const DEFAULT_USER: &str = "default";
 /// How long a new connection may take to log in.
 pub(super) const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The user whose connection limit and password apply. It outlasts `RESET`, which would otherwise escape the limit.
+/// The user whose connection limit and password apply to a connection. This state survives `RESET`, so that a
+/// client cannot use `RESET` to evade the limit.
 #[derive(Default)]
 pub(super) struct Login {
     user: String,
@@ -25,11 +26,12 @@ pub(super) struct Login {
     pub(super) password_changed: CancellationToken,
 }
 
-/// Completes if a connection is evicted or times out before its first login.
+/// Completes if the connection is evicted or times out before its first login. Never completes after a login.
 pub(super) async fn expulsion(anonymous: Option<Slot>, has_logged_in: CancellationToken) {
     if let Some(slot) = anonymous {
         tokio::select! {
-            // After a login, the connection may be in the middle of a commit.
+            // Check the login first. An authenticated connection may be in the middle of a commit, and must
+            // not be interrupted.
             biased;
             () = has_logged_in.cancelled() => {}
             _ = tokio::time::timeout(LOGIN_TIMEOUT, slot.evicted.cancelled()) => return,
@@ -39,12 +41,13 @@ pub(super) async fn expulsion(anonymous: Option<Slot>, has_logged_in: Cancellati
 }
 
 impl Connection {
-    /// Whether the client may send more than its login.
+    /// Returns whether the client has authenticated, or no passwords are configured.
     pub(crate) fn is_admitted(&self) -> bool {
         self.is_logged_in || self.client.shared.passwords.is_empty()
     }
 
-    /// A user without a password of its own logs in with the common one, and has the grants of `default`.
+    /// Authenticates the connection. A user who has no individual password must present the common password,
+    /// and gets the grants of `default`.
     pub(crate) async fn log_in(&mut self, user: &[u8], password: &[u8]) -> Answer {
         let shared = self.client.shared.clone();
         if shared.passwords.is_empty() {
@@ -72,7 +75,8 @@ impl Connection {
         Ok(Reply::OK)
     }
 
-    /// Counts the connection against a user's limit. Beyond it, the connection ends.
+    /// Counts the connection against the connection limit of `caller`. If the limit is reached, fails and
+    /// marks the connection as closing.
     pub(super) fn count_against(&mut self, caller: &Caller) -> Answer<()> {
         let user = caller.name().unwrap_or_default();
         if self.login.user == user {

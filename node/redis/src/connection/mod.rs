@@ -1,4 +1,4 @@
-//! One connection: its state, and the loop that receives its commands and sends their replies.
+//! A client connection: its state, and the loop that receives commands and sends replies.
 
 mod burst;
 mod dispatch;
@@ -27,39 +27,42 @@ use super::commands::Multi;
 use super::listener::Established;
 use super::protocol::{Limits, Reader, Reply, Version};
 
-/// What a client may send before it has logged in, as with Redis.
+/// The command size limits for a client that has not authenticated yet, as in Redis.
 const BEFORE_LOGIN: Limits = Limits { parts_max: 10, bytes_max: 16 << 10, commands_max: 1 };
 /// How long a client may take to read a reply.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
-/// Closing a TLS connection sends a message, which a client may never read.
+/// The timeout for closing a connection. Closing a TLS connection sends a message, which blocks if the client
+/// does not read.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(super) struct Connection {
     pub(super) id: i64,
-    /// This node's address as the client knows it.
+    /// The address that the client used to reach this node.
     pub(super) local_address: Address,
-    /// Commands in flight keep the user and the database that they started with.
+    /// The current user and database. `AUTH` and `SELECT` replace the `Arc`, so in-flight commands keep the
+    /// context that they started with.
     pub(super) client: Arc<Client>,
     pub(super) name: Bytes,
     pub(super) version: Version,
     pub(super) multi: Multi,
-    /// `None`: the client has no subscription.
+    /// The connection's pub/sub subscriptions, or `None` if it has none.
     pub(super) subscriber: Option<Subscriber>,
-    /// No further command is read.
+    /// Whether the connection has stopped reading commands. It closes once the pending replies are sent.
     pub(super) is_over: bool,
     pipeline: Pipeline,
     peer: String,
     login: Login,
-    /// False again after `RESET`.
+    /// Whether the client has authenticated since it connected or last sent `RESET`.
     is_logged_in: bool,
-    /// Cancelled at the first login.
+    /// Canceled when the client first authenticates.
     has_logged_in: CancellationToken,
-    /// For the buffers that this struct and its reader hold.
+    /// Charges the read buffer, the pending replies and the `MULTI` queue to the connection's memory account.
     buffers: Charge,
 }
 
 impl Connection {
-    /// Serves commands until the client disconnects, or the node stops and nothing is in flight.
+    /// Serves commands until the client disconnects, or until `stopping` is canceled and no command is in
+    /// flight.
     pub(super) async fn serve(
         shared: Arc<Shared>,
         id: i64,
@@ -85,6 +88,7 @@ impl Connection {
             is_logged_in: false,
             has_logged_in: CancellationToken::new(),
         };
+        // Without passwords there is no `AUTH`, so the default user's connection limit is applied here.
         if connection.is_admitted()
             && let Err(rejected) = connection.count_against(&caller)
         {
@@ -97,11 +101,12 @@ impl Connection {
         }
         connection.client.shared.channels.leave(connection.subscriber.take());
         drop(connection);
-        // The client reads the last reply even if it has sent more.
+        // Shut down gracefully, so that the client can read the last reply even if it has sent more commands.
         let _ = tokio::time::timeout(CLOSE_TIMEOUT, stream.shutdown()).await;
     }
 
-    /// Whether only commands about subscriptions are allowed: in RESP2, messages and replies look alike.
+    /// Returns whether the connection is in RESP2 subscribed mode. That mode rejects most commands, because
+    /// RESP2 clients cannot distinguish messages from replies.
     pub(super) fn is_listening(&self) -> bool {
         self.subscriber.is_some() && self.version == Version::Two
     }
@@ -119,9 +124,10 @@ impl Connection {
 
     async fn converse(&mut self, stream: &mut Box<dyn env::Connection>, stopping: CancellationToken) {
         let mut reader = Reader::default();
-        // A token of this connection only: polling the common one takes a lock that all connections share.
+        // Use a child token, because polling the shared token takes a lock that all connections contend for.
         let mut stopped = pin!(stopping.child_token().cancelled_owned());
-        // This interrupts only waits for the client, never a command: a commit at several owners must not stop halfway.
+        // Eviction interrupts only waits for the client. It never interrupts a command, because a commit at
+        // several owners must not stop halfway.
         let evicted = self.client.account.evicted().clone();
         let mut eviction = pin!(evicted.cancelled());
         loop {
@@ -129,17 +135,20 @@ impl Connection {
             if has_commands && self.pipeline.has_room() {
                 match self.burst(&mut reader) {
                     Next::Continue => {}
-                    // Other connections whose commands have arrived are served first, and all replies leave together. Waking
-                    // a client for each of its connections would take a tenth of the time of a pipeline.
+                    // Let other connections run their pending commands first, so that all replies are sent
+                    // together. Waking a client separately for each of its connections would cost a tenth of
+                    // a pipeline's time.
                     Next::Yield => tokio::task::yield_now().await,
                     Next::Execute => {
                         self.execute(reader.take()).await;
-                        // A pipeline of commands that never wait would otherwise keep other clients from this thread.
+                        // Yield periodically, because a pipeline of commands that never wait would otherwise
+                        // starve other clients on this thread.
                         tokio::task::consume_budget().await;
                     }
                 }
                 continue;
             }
+            // No further command can start now, so send the replies that are ready.
             self.pipeline.seal(&self.client.shared.keys);
             self.charge_buffers(&reader);
             if !send(stream, self.pipeline.take_ready(), &evicted).await
@@ -155,6 +164,8 @@ impl Connection {
             let is_admitted = self.is_admitted();
             let is_waiting = self.pipeline.is_waiting();
             let receive = poll_fn(|cx| reader.receive(|input| pin!(stream.read_buf(input)).poll(cx)));
+            // Input and pub/sub messages are read only while the pipeline has capacity, which applies
+            // backpressure.
             tokio::select! {
                 is_open = self.pipeline.advance(), if is_waiting => self.is_over |= !is_open,
                 received = receive, if has_room => self.is_over = !received.is_ok_and(|bytes| bytes > 0),
@@ -174,7 +185,8 @@ impl Connection {
         self.buffers.set(reader.bytes() + self.pipeline.bytes() + self.multi.bytes());
     }
 
-    /// Whether a whole command has arrived. After a protocol error the connection ends.
+    /// Parses the received bytes, and returns whether a complete command is available. After a protocol
+    /// error, queues the error reply and marks the connection as closing.
     fn fill(&mut self, reader: &mut Reader) -> bool {
         let limits = if self.is_admitted() { self.client.shared.limits } else { BEFORE_LOGIN };
         reader.fill(limits).unwrap_or_else(|malformed| {
@@ -185,7 +197,7 @@ impl Connection {
     }
 }
 
-/// The next message for a subscriber.
+/// Waits for the next pub/sub message. Never completes if the connection has no subscriptions.
 async fn next_message(subscriber: &mut Option<Subscriber>) -> Option<Reply> {
     match subscriber {
         Some(subscriber) => subscriber.next().await,
@@ -193,7 +205,8 @@ async fn next_message(subscriber: &mut Option<Subscriber>) -> Option<Reply> {
     }
 }
 
-/// Sends what waits. False if the client does not take it.
+/// Writes `output` to the client. Returns `false` if the write fails or times out, or if the connection is
+/// evicted.
 async fn send(stream: &mut Box<dyn env::Connection>, output: Vec<u8>, evicted: &CancellationToken) -> bool {
     if output.is_empty() {
         return true;
@@ -202,7 +215,7 @@ async fn send(stream: &mut Box<dyn env::Connection>, output: Vec<u8>, evicted: &
         stream.write_all(&output).await?;
         stream.flush().await
     });
-    // Most replies leave at once, and need no timer.
+    // Poll once before creating a timer, because most writes complete immediately.
     match futures::poll!(&mut sent) {
         Poll::Ready(sent) => sent.is_ok(),
         Poll::Pending => matches!(

@@ -1,4 +1,5 @@
-//! The replies of one connection, which leave in the order of the commands although those finish in any order.
+//! Orders the replies of one connection. Commands can finish in any order, but their replies are sent in the
+//! order of the commands.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,17 +9,18 @@ use smallvec::SmallVec;
 use sojourn_model::session::Key;
 use sojourn_service::service::keys::{Keys, Unacknowledged};
 
-/// Commands of one connection that wait concurrently.
+/// The maximum number of segments that one connection's pipeline can queue.
 const PARTS_MAX: usize = 512;
-/// No further command starts while the replies behind a waiting command, and the waiting commands, take more than this.
+/// The size limit of the queued segments, in bytes. No new command starts while the limit is exceeded.
 const BYTES_MAX: usize = 4 << 20;
-/// Replies are sent once so many bytes wait.
+/// The number of buffered reply bytes at which the connection sends them before it starts more commands.
 const SEND_BYTES: usize = 64 << 10;
 
-/// `None`: writes whose replies say `OK` may be lost, so the connection must close without sending them.
+/// The encoded replies of one or more commands. `None` means that their writes may be lost, so the connection
+/// must close instead of reporting success.
 type Replies = Option<Vec<u8>>;
 
-/// What a command in flight uses.
+/// The keys that an in-flight command uses, and whether it writes them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Footprint {
     pub(super) keys: SmallVec<[Key; 1]>,
@@ -26,13 +28,17 @@ pub(super) struct Footprint {
 }
 
 impl Footprint {
-    /// Whether this command must finish before one that uses `keys` starts. `keys` are ascending.
+    /// Returns whether this command must finish before a command on `keys` can start: they share a key, and
+    /// at least one of them writes. `keys` must be sorted.
     fn precedes(&self, keys: &[Key], writes: bool) -> bool {
         (self.writes || writes) && self.keys.iter().any(|key| keys.binary_search(key).is_ok())
     }
 }
 
+/// A queued run of consecutive replies, which may still be waiting for a command or for a write
+/// acknowledgment.
 struct Part {
+    /// `Ok` once the replies are available, or `Err` with the future that produces them.
     replies: Result<Replies, BoxFuture<'static, Replies>>,
     footprint: Footprint,
     bytes: usize,
@@ -47,26 +53,29 @@ impl Part {
     }
 }
 
+/// A connection's replies in command order: first `ready_replies`, then `segments`, and then
+/// `newest_replies`.
 #[derive(Default)]
 pub(super) struct Pipeline {
-    /// Replies that may be sent.
+    /// The encoded replies that can be sent now.
     ready: Vec<u8>,
     parts: VecDeque<Part>,
     parts_bytes: usize,
-    /// The replies of the newest commands, and the writes that those must wait for.
+    /// The replies of the most recent commands. They must not be sent until the writes in
+    /// `unacknowledged_writes` are acknowledged.
     pub(super) tail: Vec<u8>,
     pub(super) unacknowledged: Unacknowledged,
 }
 
 impl Pipeline {
-    /// Whether a further command may start before replies are sent.
+    /// Returns whether another command may start before the buffered replies are sent.
     pub(super) fn has_room(&self) -> bool {
         self.ready.len() + self.tail.len() < SEND_BYTES
             && self.parts.len() < PARTS_MAX
             && self.parts_bytes < BYTES_MAX
     }
 
-    /// The memory that its replies and waiting commands hold.
+    /// Returns the memory that the buffered replies and the waiting commands use, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let of_part =
             |part: &Part| part.replies.as_ref().ok().and_then(Option::as_ref).map_or(part.bytes, Vec::len);
@@ -82,7 +91,8 @@ impl Pipeline {
         self.parts.iter().any(|part| part.footprint.precedes(keys, writes))
     }
 
-    /// Closes the tail, so that later replies come after it.
+    /// Moves `newest_replies` into the queue, so that later replies are ordered after them. If they depend on
+    /// unacknowledged writes, they are held back until the acknowledgment.
     pub(super) fn seal(&mut self, service: &Arc<Keys>) {
         if self.tail.is_empty() {
             return;
@@ -110,11 +120,14 @@ impl Pipeline {
             };
             acknowledged.map_err(log).ok().map(|()| replies)
         };
+        // The writes are already applied, so later commands on their keys need not wait. The write flag only
+        // makes `wait_for_earlier_commands` wait for the acknowledgment.
         let footprint = Footprint { keys: SmallVec::new(), writes: true };
         self.push(Part { replies: Err(Box::pin(acknowledge)), footprint, bytes });
     }
 
-    /// Adds a command that runs elsewhere. `bytes` is its size.
+    /// Queues the pending reply of a command that runs in another task. `bytes` is the size of the command's
+    /// arguments.
     pub(super) fn start(
         &mut self,
         service: &Arc<Keys>,
@@ -131,14 +144,15 @@ impl Pipeline {
         self.parts.push_back(part);
     }
 
-    /// Waits for the commands that must precede one that uses `keys`, which are ascending.
+    /// Waits for the in-flight commands that conflict with a command on `keys`. `keys` must be sorted.
     pub(super) async fn finish_conflicts(&mut self, keys: &[Key], writes: bool) {
         for part in self.parts.iter_mut().filter(|part| part.footprint.precedes(keys, writes)) {
             part.finish().await;
         }
     }
 
-    /// Waits until all earlier writes are acknowledged, and with `reads_too` until earlier reads have finished.
+    /// Waits until all earlier writes are acknowledged. If `include_reads` is true, also waits for all
+    /// earlier reads.
     pub(super) async fn finish_earlier(&mut self, service: &Arc<Keys>, reads_too: bool) {
         self.seal(service);
         for part in self.parts.iter_mut().filter(|part| part.footprint.writes || reads_too) {
@@ -146,8 +160,8 @@ impl Pipeline {
         }
     }
 
-    /// Waits for the oldest part, and makes it and all finished ones after it ready. Safe to cancel. False: the
-    /// connection must close.
+    /// Waits for the oldest segment, and then moves the completed segments at the front of the queue to
+    /// `ready_replies`. Returns `false` if the connection must close. This method is cancel-safe.
     pub(super) async fn advance(&mut self) -> bool {
         let Some(oldest) = self.parts.front_mut() else { return std::future::pending().await };
         oldest.finish().await;
@@ -156,7 +170,7 @@ impl Pipeline {
                 break;
             }
             let Some(Part { replies: Ok(Some(replies)), bytes, .. }) = self.parts.pop_front() else {
-                // No later reply may follow the missing ones.
+                // Drop all later replies, because the client would match them to the wrong commands.
                 *self = Self { ready: self.take_ready(), ..Self::default() };
                 return false;
             };

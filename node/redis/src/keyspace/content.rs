@@ -1,14 +1,17 @@
-//! PURE. What a key holds, and how its record stores that.
+//! The content of a Redis key, and its mapping to a record.
 //!
 //! | Redis | record |
 //! |---|---|
 //! | a string | the attribute `redis.value` |
-//! | a JSON object with `json = true` | an attribute for each member, and `redis.members` with their order |
-//! | a hash | an attribute for each field |
+//! | a JSON object with `json = true` | one attribute per member, and `redis.members` for their order |
 //! | a set | the set `redis.set` |
+//! | a hash | one attribute per field |
 //! | the name of a listed key | the attribute `redis.key` |
 //!
-//! Regions may concurrently write different types. The first row that is present wins, and the next write removes the rest.
+//! Regions may concurrently write different types to one key. The first type in the table that is present
+//! wins, and the next write removes the others.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,11 +25,14 @@ use sojourn_service::service::keys::{KEY, MEMBERS, SET, VALUE};
 
 use super::json::{in_order, join, split};
 
-/// No member of an object and no field of a hash becomes an attribute of such a name.
+/// The attribute names that are reserved for internal use. JSON members and hash fields are never stored
+/// under these names.
 const RESERVED: [&str; 3] = [VALUE, MEMBERS, KEY];
-/// Precedes, in base64url, the name of a field that cannot be the name of an attribute.
+/// The attribute name prefix for a hash field whose name is empty, reserved or not UTF-8. The field name
+/// follows in base64url.
 const ESCAPED: &str = "redis.field:";
-/// An object with more members is stored whole.
+/// The maximum number of members for which a JSON object is split into attributes. A larger object is stored
+/// as one string.
 const JSON_MEMBERS_MAX: usize = 200;
 
 pub(crate) type Fields<'r> = BTreeMap<Cow<'r, [u8]>, Cow<'r, [u8]>>;
@@ -35,22 +41,24 @@ pub(crate) type Members = BTreeSet<Bytes>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Content<'r> {
     String(Cow<'r, [u8]>),
-    /// Not empty.
+    /// A hash with at least one field.
     Hash(Fields<'r>),
-    /// Not empty.
+    /// A set with at least one member.
     Set(Members),
 }
 
-/// What the record has besides its content.
+/// Describes how a record stores a key's content and name.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Layout {
     pub(super) has_name: bool,
-    /// It is anything but one plain string, hash or set, so a write must compare itself with the record.
+    /// Whether the record stores a split JSON object, or content of several types. A write must then be
+    /// diffed against the whole record.
     pub(super) is_mixed: bool,
 }
 
 impl<'r> Content<'r> {
-    /// `None` if the last field or member was removed.
+    /// Decodes a key's content and layout from its record. The content is `None` if the last field or member
+    /// was removed.
     #[inline]
     pub(super) fn read(view: &mut SessionView<'r>) -> Result<(Option<Self>, Layout), DecodeError> {
         let mut layout = Layout::default();
@@ -71,7 +79,8 @@ impl<'r> Content<'r> {
         let content = match (whole, order) {
             (Some(whole), _) => Some(Self::String(whole.into())),
             (None, Some(order)) => {
-                // First the members in the order that was written last, then those that were added concurrently.
+                // List the members in the last written order first, followed by members that were added
+                // concurrently.
                 let json = attributes.into_iter().filter(|(_, kind, _)| *kind == ValueKind::Json);
                 let mut others = json.map(|(name, _, value)| (name, value)).collect();
                 let ordered = in_order(str::from_utf8(order).unwrap_or_default(), &mut others);
@@ -86,7 +95,7 @@ impl<'r> Content<'r> {
         Ok((content, layout))
     }
 
-    /// As `TYPE` reports it.
+    /// Returns the type name that the `TYPE` command reports.
     pub(crate) fn type_name(&self) -> &'static str {
         match self {
             Self::String(_) => "string",
@@ -95,7 +104,7 @@ impl<'r> Content<'r> {
         }
     }
 
-    /// What counts against the size limit of a key.
+    /// Returns the size that counts against the key size limit, in bytes.
     pub(super) fn bytes(&self) -> usize {
         match self {
             Self::String(value) => value.len(),
@@ -104,7 +113,8 @@ impl<'r> Content<'r> {
         }
     }
 
-    /// The most that a fresh record needs beyond [`Self::bytes`] for its fields or members.
+    /// Returns an upper bound on the encoding overhead of the fields or members in a new record, in bytes.
+    /// The overhead is in addition to [`Self::size_bytes`].
     pub(super) fn overhead_bytes(&self) -> usize {
         match self {
             Self::String(_) => 0,
@@ -113,7 +123,7 @@ impl<'r> Content<'r> {
         }
     }
 
-    /// All attributes that store it.
+    /// Converts the content to the attributes that store it. A set has no attributes.
     pub(super) fn into_attributes(self, merges_json: bool) -> Vec<(Name, Value)> {
         match self {
             Self::String(value) => {
@@ -127,7 +137,8 @@ impl<'r> Content<'r> {
     }
 }
 
-/// `None` if the value is no object, or its members cannot be attributes.
+/// Splits a JSON object into one attribute per member, plus one for the member order. Returns `None` if the
+/// value is not an object or cannot be stored this way.
 fn json_attributes(value: &[u8]) -> Option<Vec<(Name, Value)>> {
     let members = split(value)?;
     let is_name = |name: &str| !name.is_empty() && !RESERVED.contains(&name);
@@ -136,7 +147,8 @@ fn json_attributes(value: &[u8]) -> Option<Vec<(Name, Value)>> {
         .filter(|all| all.len() <= JSON_MEMBERS_MAX && all.keys().all(|name| is_name(name)))?;
     let json = |text: String| Value { kind: ValueKind::Json, bytes: text.into() };
     let order = serde_json::Value::from_iter(members.0.iter().map(|(name, _)| &**name)).to_string();
-    // The names are stored twice, and the record must stay within its limit.
+    // The order attribute stores all names a second time. Limit its size, so that the record stays within its
+    // size limit.
     if order.len() > 64 << 10 {
         return None;
     }
@@ -144,12 +156,14 @@ fn json_attributes(value: &[u8]) -> Option<Vec<(Name, Value)>> {
     Some(attributes.chain([(MEMBERS.into(), json(order))]).collect())
 }
 
-/// A field as an attribute. Its value is text where possible, so that gRPC clients read it as such.
+/// Converts a hash field to an attribute. A UTF-8 value is stored as text, so that gRPC clients read it as
+/// text.
 pub(super) fn attribute(field: &[u8], value: &[u8]) -> (Name, Value) {
     let kind = if str::from_utf8(value).is_ok() { ValueKind::Text } else { ValueKind::Data };
     (name_of(field), Value { kind, bytes: Bytes::copy_from_slice(value) })
 }
 
+/// Returns the hash field's name if it can be used as an attribute name without escaping.
 fn plain_name(field: &[u8]) -> Option<&str> {
     str::from_utf8(field)
         .ok()
@@ -160,7 +174,7 @@ pub(super) fn name_of(field: &[u8]) -> Name {
     plain_name(field).map_or_else(|| format!("{ESCAPED}{}", URL_SAFE_NO_PAD.encode(field)).into(), Name::from)
 }
 
-/// The length of a field's name as it is stored.
+/// Returns the length of a hash field's attribute name after escaping, in bytes.
 pub(super) fn field_bytes(field: &[u8]) -> usize {
     plain_name(field).map_or(ESCAPED.len() + (4 * field.len()).div_ceil(3), str::len)
 }

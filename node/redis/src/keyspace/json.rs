@@ -1,5 +1,7 @@
-//! PURE. JSON objects as attributes, one for each member, so that requests and regions that change different members
-//! keep each other's changes.
+//! Splits JSON objects into members and joins them again. Each member is stored as its own attribute, so
+//! concurrent changes to different members do not overwrite each other.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -9,12 +11,12 @@ use serde::Deserialize;
 use serde::de::{MapAccess, Visitor};
 use serde_json::value::RawValue;
 
-/// Members of an object in their order, each value as it was written.
+/// The members of a JSON object in their original order. Each value is its original JSON text.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Members<'a>(pub(super) Vec<(Cow<'a, str>, &'a str)>);
 
-/// The members of a text that is a JSON object. None if it is anything else, or if [`join`] would not give back every
-/// byte of it: then it is kept as it is.
+/// Splits a JSON object into its members. Returns `None` if `text` is not an object, or if [`join_object`]
+/// would not reproduce it byte for byte.
 pub(super) fn split(text: &[u8]) -> Option<Members<'_>> {
     let text = std::str::from_utf8(text).ok()?;
     let members: Members<'_> = serde_json::from_str(text).ok()?;
@@ -22,10 +24,11 @@ pub(super) fn split(text: &[u8]) -> Option<Members<'_>> {
     (join(pairs) == text.as_bytes()).then_some(members)
 }
 
-/// A name, and its value in JSON.
+/// The name of an object member, and its value as JSON text.
 pub(super) type Member<'a> = (&'a str, &'a [u8]);
 
-/// Takes the members that a JSON array names, in its order, out of some whose names ascend.
+/// Removes the members that the JSON array `order` names from `members`, and returns them in that order.
+/// `members` must be sorted by name.
 pub(super) fn in_order<'a>(order: &str, members: &mut Vec<Member<'a>>) -> Vec<Member<'a>> {
     let mut ordered = Vec::with_capacity(members.len());
     for name in names(order) {
@@ -40,7 +43,7 @@ pub(super) fn in_order<'a>(order: &str, members: &mut Vec<Member<'a>>) -> Vec<Me
     ordered
 }
 
-/// An object of these members, without spaces, as browsers and Node.js write it.
+/// Serializes members as a JSON object without whitespace, as `JSON.stringify` does.
 pub(super) fn join<'a>(members: impl Iterator<Item = Member<'a>> + Clone) -> Vec<u8> {
     let bytes: usize = members.clone().map(|(name, value)| name.len() + value.len() + r#""":,"#.len()).sum();
     let mut text = Vec::with_capacity(bytes + 1);
@@ -63,29 +66,30 @@ pub(super) fn join<'a>(members: impl Iterator<Item = Member<'a>> + Clone) -> Vec
     text
 }
 
-/// RFC 8259, section 7: these characters alone must be escaped.
+/// Returns whether `name` contains a character that JSON must escape (RFC 8259, section 7).
 fn needs_escape(name: &str) -> bool {
     name.bytes().any(|byte| matches!(byte, ..0x20 | b'"' | b'\\'))
 }
 
-/// Whether a JSON text can begin as a string does. Any other string has no members.
+/// Returns whether the first non-whitespace byte of `value` can start a JSON document. This is a cheap check
+/// before parsing.
 pub(super) fn may_be_json(value: &[u8]) -> bool {
     let first = value.iter().find(|byte| !b" \t\r\n".contains(byte));
     first.is_some_and(|first| matches!(first, b'{' | b'[' | b'"' | b'-' | b'0'..=b'9' | b't' | b'f' | b'n'))
 }
 
-/// The name of a member, which is copied only if it has an escape.
+/// A member name that borrows from the input unless it contains an escape sequence.
 #[derive(Deserialize)]
 struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
-/// The names in a JSON array; none in any other text.
+/// Parses a JSON array of strings. Returns an empty list for any other input.
 pub(super) fn names(array: &str) -> Vec<Cow<'_, str>> {
     let names: Vec<Name<'_>> = serde_json::from_str(array).unwrap_or_default();
     names.into_iter().map(|name| name.0).collect()
 }
 
 impl Members<'_> {
-    /// By name. None if a name stands twice.
+    /// Returns the members as a map, or `None` if a name occurs twice.
     pub(super) fn by_name(&self) -> Option<BTreeMap<&str, &str>> {
         let by_name: BTreeMap<&str, &str> = self.0.iter().map(|(name, value)| (&**name, *value)).collect();
         (by_name.len() == self.0.len()).then_some(by_name)

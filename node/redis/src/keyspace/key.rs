@@ -1,6 +1,8 @@
-//! PURE. One key during a transaction: its content, its TTL, and what the commands have done to it.
+//! The state of one key during a transaction: its content, its TTL, and the changes that commands have made.
 //!
-//! Each method that changes the key checks the limits first, so a command that fails changes nothing.
+//! Each mutating method checks the limits first, so a failed command changes nothing.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,42 +20,47 @@ pub(crate) struct Key<'r> {
     pub(super) context: &'r Context<'r>,
     pub(super) stored: Stored<'r>,
     pub(super) content: Option<Content<'r>>,
-    /// In milliseconds since the Unix epoch.
+    /// The expiry time that the key's TTL sets, in milliseconds since the Unix epoch.
     pub(super) expires_at_ms: Option<u64>,
     pub(super) edits: Edits,
 }
 
-/// The key as the transaction found it.
+/// The state of a key at the start of the transaction.
 pub(super) struct Stored<'r> {
     pub(super) status: KeyStatus,
     pub(super) generation: Generation,
+    /// Whether the record can start a new generation. False for a record that the previous release must be
+    /// able to read.
     pub(super) is_reusable: bool,
-    /// The record, if it is live. It may have no content.
+    /// The encoded record, if it is live. A live record has no content if its last field or member was
+    /// removed.
     pub(super) live_record: Option<&'r Bytes>,
     pub(super) exists: bool,
     pub(super) has_ttl: bool,
     pub(super) layout: Layout,
     pub(super) principal: &'r str,
-    /// When the generation ends whatever its TTL is; for an absent key, when a new one must end.
+    /// The time at which the generation expires regardless of its TTL, in milliseconds since the Unix epoch.
+    /// For an absent key, this is the latest deadline that a new generation may have.
     pub(super) absolute_deadline_ms: Option<u64>,
 }
 
 #[derive(Default)]
 pub(super) struct Edits {
-    /// A read command has seen the stored state.
+    /// Whether a read command saw the stored state, before the transaction wrote the key.
     pub(super) was_read: bool,
     pub(super) is_written: bool,
-    /// The content has another type, or does not derive from the stored one.
+    /// Whether the stored content was replaced as a whole, for example by a delete, a rename or a change of
+    /// type.
     pub(super) is_replaced: bool,
-    /// The fields or members that were written or removed.
+    /// The names of the hash fields or set members that were written or removed.
     pub(super) touched: BTreeSet<Bytes>,
     pub(super) is_ttl_set: bool,
-    /// The TTL was set to a time in the past, which is no delete.
+    /// Whether the expiry was set to a time in the past. This does not count as a delete.
     pub(super) has_expired: bool,
     pub(super) is_deleted: bool,
-    /// A delete has found content.
+    /// Whether the key had content when it was deleted.
     pub(super) has_deleted_content: bool,
-    /// Subscribers get a `del` event.
+    /// Whether subscribers should receive a `del` event for the key.
     pub(super) emits_del: bool,
 }
 
@@ -74,7 +81,7 @@ impl<'r> Key<'r> {
         Self { name, context, stored, content: None, expires_at_ms: None, edits: Edits::default() }
     }
 
-    /// Fills a key that [`Self::absent`] has created with what is stored.
+    /// Loads the stored state into a key that was created by [`Self::absent`].
     #[inline]
     pub(crate) fn load<'o: 'r>(&mut self, opened: &mut Opened<'o>) -> Answer<()> {
         self.stored.status = opened.status;
@@ -93,7 +100,8 @@ impl<'r> Key<'r> {
         Ok(())
     }
 
-    /// Notes that a read command uses the key.
+    /// Records that a read command used the key. A read after the transaction's own write is ignored, because
+    /// it does not see the stored state.
     pub(crate) fn note_read(&mut self) {
         self.edits.was_read |= !self.edits.is_written;
     }
@@ -130,7 +138,8 @@ impl<'r> Key<'r> {
         }
     }
 
-    /// When an existing key ends, by its TTL or by its namespace's policy.
+    /// Returns the time at which an existing key expires, in milliseconds since the Unix epoch. This is the
+    /// earliest of its TTL, its absolute deadline and the deadline from its namespace's policy.
     pub(crate) fn ends_at_ms(&self) -> Option<u64> {
         let is_same_generation = self.stored.live_record.is_some() && !self.edits.is_deleted;
         let by_policy = match self.stored.status {
@@ -141,7 +150,8 @@ impl<'r> Key<'r> {
         [self.expires_at_ms, by_policy, absolute].into_iter().flatten().min()
     }
 
-    /// Sets or removes the TTL. A time in the past makes the key expire.
+    /// Sets or removes the TTL, capped at the namespace's maximum. A time in the past expires the key
+    /// immediately.
     pub(crate) fn set_expiry(&mut self, at_ms: Option<u64>) {
         let Context { now_ms, limits, .. } = self.context;
         let latest_ms = limits.ttl_ms_max.map(|ttl_ms| now_ms.saturating_add(ttl_ms));
@@ -158,7 +168,7 @@ impl<'r> Key<'r> {
         at_most("a string", bytes, limits.value_bytes_max.min(limits.key_bytes_max), "bytes")
     }
 
-    /// Stores a string instead of whatever is there. The TTL of an existing key stays.
+    /// Replaces the key's content with a string. An existing key keeps its TTL.
     pub(crate) fn set_string(&mut self, value: Vec<u8>) -> Answer<()> {
         self.check_string(value.len())?;
         self.edits.is_replaced |= !matches!(self.content, Some(Content::String(_)));
@@ -167,7 +177,7 @@ impl<'r> Key<'r> {
         Ok(())
     }
 
-    /// Returns how many of the fields are new.
+    /// Sets hash fields, and returns the number of fields that did not exist before.
     pub(crate) fn set_fields(&mut self, pairs: BTreeMap<&[u8], &[u8]>) -> Answer<usize> {
         let limits = self.context.limits;
         let fields = self.fields()?;
@@ -181,6 +191,8 @@ impl<'r> Key<'r> {
             added += usize::from(old.is_none());
         }
         at_most("a hash", bytes, limits.key_bytes_max, "bytes")?;
+        // Only new fields are checked against the limit, so existing fields can still be updated in a hash
+        // that exceeds it.
         if added > 0 {
             at_most("a hash", fields.map_or(0, Fields::len) + added, limits.fields_max, "fields")?;
         }
@@ -194,7 +206,7 @@ impl<'r> Key<'r> {
         Ok(added)
     }
 
-    /// Returns how many of the members are new.
+    /// Adds members to a set, and returns the number of members that were not present before.
     pub(crate) fn add_members(&mut self, members: &[&[u8]]) -> Answer<usize> {
         let limits = self.context.limits;
         let present = self.members()?;
@@ -217,7 +229,8 @@ impl<'r> Key<'r> {
         Ok(added)
     }
 
-    /// Removes fields of a hash or members of a set, and returns how many were there. The last one takes the key with it.
+    /// Removes hash fields or set members, and returns the number removed. The key ceases to exist when its
+    /// last entry is removed.
     pub(crate) fn remove(&mut self, names: &[&[u8]]) -> usize {
         let mut removed = 0;
         for name in names {
@@ -239,14 +252,14 @@ impl<'r> Key<'r> {
         removed
     }
 
-    /// Deletes the key, which is a logout for a session key. Returns whether it existed.
+    /// Deletes the key, and returns whether it existed. For a session key, a delete is a logout.
     pub(crate) fn delete(&mut self) -> bool {
         let existed = self.move_out().is_some();
         self.edits.emits_del |= existed;
         existed
     }
 
-    /// Deletes the key, and returns its content and its expiry for another one.
+    /// Deletes the key, and returns its content and expiry time so that they can be moved to another key.
     pub(crate) fn move_out(&mut self) -> Option<(Content<'r>, Option<u64>)> {
         let expires_at_ms = self.expires_at_ms;
         self.edits.is_deleted = true;
@@ -254,7 +267,7 @@ impl<'r> Key<'r> {
         Some((self.take()?, expires_at_ms))
     }
 
-    /// Stores the content of another key instead of whatever is there.
+    /// Replaces the key's content and expiry time with those of a renamed key.
     pub(crate) fn move_in(&mut self, content: Content<'r>, expires_at_ms: Option<u64>) {
         self.begin_write();
         self.edits.is_replaced = true;
@@ -269,6 +282,8 @@ impl<'r> Key<'r> {
 
     fn begin_write(&mut self) {
         if self.content.is_none() {
+            // A new key must not inherit the TTL of content that was deleted earlier. This also applies the
+            // namespace's maximum TTL.
             self.set_expiry(None);
         }
         self.edits.is_written = true;

@@ -1,12 +1,14 @@
-//! PURE. Redis keys as commands see them, and the writes that commands leave behind.
+//! Presents records to commands as Redis keys, and turns the commands' changes into writes.
 //!
-//! | part | job |
+//! | module | responsibility |
 //! |---|---|
-//! | `content` | strings, hashes and sets, and how a record stores them |
-//! | `key` | one key during a transaction |
-//! | `plan` | turns its changes into a write, or discards them by a logout rule |
-//! | `json`, `principal` | look inside values |
-//! | `reads` | what one connection has read, for the rule `if_seen_absent` |
+//! | `content` | Maps strings, hashes and sets to records. |
+//! | `key` | Tracks the state of one key during a transaction. |
+//! | `plan` | Turns a key's changes into a write, or discards them under a logout rule. |
+//! | `json`, `principal` | Parse values to split JSON objects and to find the logged-in user. |
+//! | `read_history` | Tracks a connection's reads for the `if_seen_absent` rule. |
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 mod content;
 mod json;
@@ -30,9 +32,10 @@ pub(super) use reads::Reads;
 use super::error::{Answer, error};
 use super::protocol::Reply;
 
-/// The values that one command or transaction may return.
+/// The maximum total size of the values that one command or transaction may return, in bytes.
 const REPLY_BYTES_MAX: usize = 64 << 20;
-/// The arguments of a transaction's commands, and what they add to strings. A few bytes of Lua or `SETRANGE` make megabytes.
+/// The maximum total size of a transaction's arguments and of the string growth that they cause, in bytes.
+/// Growth counts because a short script or `SETRANGE` command can generate megabytes.
 const INPUT_BYTES_MAX: usize = 64 << 20;
 
 pub(super) fn check_reply_bytes(bytes: usize) -> Answer<()> {
@@ -42,13 +45,15 @@ pub(super) fn check_reply_bytes(bytes: usize) -> Answer<()> {
     Ok(())
 }
 
-/// The keys of one command, script or `MULTI` block. Nothing leaves it until it is finished.
+/// The working set of keys for one command, script or `MULTI` block. Changes stay in memory until the
+/// transaction finishes.
 pub(super) struct Transaction<'r> {
     context: &'r Context<'r>,
     keys: SmallVec<[Key<'r>; 1]>,
-    /// Not used if there is one key.
+    /// The position of each key in `keys`, by name. Empty if the transaction has only one key.
     index: BTreeMap<&'r [u8], usize>,
-    /// Keys that a script uses without having declared them. They look absent, and the run does not count.
+    /// The keys that a script used without declaring them. They appear absent, so the run must be discarded
+    /// and repeated.
     undeclared: BTreeMap<Bytes, Key<'r>>,
     reply_bytes: usize,
     input_bytes: usize,
@@ -68,7 +73,8 @@ impl<'r> Transaction<'r> {
         Ok(Self { context, keys, index, undeclared: BTreeMap::new(), reply_bytes: 0, input_bytes: 0 })
     }
 
-    /// A transaction on one key, which the caller loads in place: keys are large, and copying them slows down `GET`.
+    /// Creates a transaction on one key, which the caller then loads in place. The key's state is a large
+    /// struct, and moving it would slow down `GET`.
     #[inline(always)]
     pub(super) fn of_one(name: &'r [u8], context: &'r Context<'r>) -> Self {
         let keys = SmallVec::from_buf([Key::absent(name, context)]);
@@ -82,7 +88,8 @@ impl<'r> Transaction<'r> {
         }
     }
 
-    /// The time of all its commands, in milliseconds since the Unix epoch.
+    /// Returns the current time that all commands of the transaction use, in milliseconds since the Unix
+    /// epoch.
     pub(super) fn now_ms(&self) -> u64 {
         self.context.now_ms
     }
@@ -90,6 +97,8 @@ impl<'r> Transaction<'r> {
     #[inline]
     pub(super) fn key(&mut self, name: &[u8]) -> &mut Key<'r> {
         let index = match &self.keys[..] {
+            // Single-key commands usually pass the same slice, so the pointer comparison avoids comparing the
+            // bytes.
             [only] => (std::ptr::eq(only.name, name) || only.name == name).then_some(0),
             _ => self.index.get(name).copied(),
         };
@@ -102,13 +111,14 @@ impl<'r> Transaction<'r> {
         }
     }
 
-    /// Accounts for a value that is copied into a reply.
+    /// Counts `bytes` against the reply size limit, and fails if the limit is exceeded.
     pub(super) fn charge(&mut self, bytes: usize) -> Answer<()> {
         self.reply_bytes += bytes;
         check_reply_bytes(self.reply_bytes)
     }
 
-    /// Accounts for what a command of a script or `MULTI` block leaves in memory.
+    /// Counts `bytes` against the input size limit of a script or `MULTI` block, and fails if the limit is
+    /// exceeded.
     pub(super) fn charge_input(&mut self, bytes: usize) -> Answer<()> {
         self.input_bytes += bytes;
         if self.input_bytes > INPUT_BYTES_MAX {
@@ -119,7 +129,8 @@ impl<'r> Transaction<'r> {
         Ok(())
     }
 
-    /// Runs one command of a script or `MULTI` block, and accounts for its reply instead of the values in it.
+    /// Runs one command of a script or `MULTI` block, and counts its reply against the reply size limit. This
+    /// replaces the charges that the command made while it ran, so that no value is counted twice.
     pub(super) fn charged(&mut self, run: impl FnOnce(&mut Self) -> Answer<Reply>) -> Answer<Reply> {
         let before = self.reply_bytes;
         let reply = run(self)?;
@@ -128,16 +139,18 @@ impl<'r> Transaction<'r> {
         Ok(reply)
     }
 
-    /// The memory that has been accounted for.
+    /// Returns the total number of reply and input bytes that have been charged.
     pub(super) fn bytes(&self) -> usize {
         self.reply_bytes + self.input_bytes
     }
 
-    /// Whether this run counts: it has used only keys that were read for it.
+    /// Returns whether every key that this run used was loaded. If not, the run must be repeated.
     pub(super) fn is_complete(&self) -> bool {
         self.undeclared.is_empty()
     }
 
+    /// Returns the writes to commit, or the undeclared keys that must be loaded before the transaction is
+    /// rerun.
     pub(super) fn finish(self, planner: &mut Planner<'_>) -> Decision {
         if !self.is_complete() {
             return Decision::Needs(self.undeclared.into_keys().collect());
@@ -151,7 +164,7 @@ impl<'r> Transaction<'r> {
         )
     }
 
-    /// As [`Self::finish`], for a command with one key.
+    /// Returns the write to commit for a single-key transaction, if there is one.
     #[inline]
     pub(super) fn finish_one(&mut self, planner: &mut Planner<'_>) -> Option<KeyWrite> {
         planner.plan(self.keys.first_mut()?)

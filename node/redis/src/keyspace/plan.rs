@@ -1,4 +1,6 @@
-//! PURE. Turns what a transaction did to a key into one write, or discards it by the key's logout rule.
+//! Turns a transaction's changes to a key into one write, or discards them under the key's logout rule.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeMap;
 
@@ -18,36 +20,42 @@ use super::principal::{name_in, name_in_field};
 use super::reads::Reads;
 use crate::rules::{Families, Rules};
 
-/// The logout rule that the tag of a generation stands for, from tag 1. Tag 0 marks keys stored before format 6.
+/// The logout rules that the generation tags 1, 2 and 3 stand for. Tag 0 marks keys that were stored before
+/// data format 6.
 pub(crate) const RULES_BY_TAG: [AfterDelete; 3] =
     [AfterDelete::Always, AfterDelete::IfSeenAbsent, AfterDelete::Never];
-/// A record starts over once the markers of removed fields and members take more than this.
+/// The maximum size of a record's markers for removed fields and members, in bytes. Beyond it, the next write
+/// compacts the record into a new generation.
 const GARBAGE_BYTES_MAX: usize = 32 << 10;
-/// A longer name is not stored, so the key cannot be listed.
+/// The maximum length of a stored key name, in bytes. A key with a longer name does not appear in `KEYS` and
+/// `SCAN`.
 const LISTED_NAME_BYTES_MAX: usize = 64 << 10;
 
-/// What has to be reported once the writes of a transaction are committed.
+/// The side effects to apply after a transaction has committed.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
+    /// One entry per discarded write: the logout rule that discarded it.
     pub(crate) discarded: Vec<AfterDelete>,
     pub(crate) deleted: Vec<Bytes>,
-    /// With the time, in milliseconds since the Unix epoch.
+    /// The names of the keys whose TTL was set, with their expiry times in milliseconds since the Unix epoch.
     pub(crate) expiring: Vec<(Bytes, u64)>,
 }
 
-/// Plans the writes of one run of a transaction.
+/// Computes the writes for one run of a transaction, and applies the logout rules to them.
 pub(crate) struct Planner<'a> {
     pub(crate) rules: &'a Rules,
     pub(crate) families: &'a Mutex<Families>,
-    /// Of this connection only.
+    /// The generations that this connection has read, for the `if_seen_absent` rule.
     pub(crate) reads: &'a Mutex<Reads>,
     pub(crate) database: u32,
-    /// Whether anybody subscribes to key events.
+    /// Whether to collect keyspace events, which is needed only if there are subscribers.
     pub(crate) emits_events: bool,
     pub(crate) effects: Effects,
 }
 
 impl Planner<'_> {
+    /// Records the key in the read history if its rule requires that, and returns the write to commit, if
+    /// any.
     #[inline]
     pub(super) fn plan(&mut self, key: &mut Key<'_>) -> Option<KeyWrite> {
         let edits = &key.edits;
@@ -61,7 +69,8 @@ impl Planner<'_> {
     }
 
     fn plan_write(&mut self, key: &mut Key<'_>) -> Option<KeyWrite> {
-        // A delete of an absent key still has to beat writes that have not arrived yet.
+        // Deleting an absent key can still need a tombstone, which wins over writes that have not been
+        // replicated here yet.
         let leaves_tombstone =
             key.edits.has_deleted_content || key.edits.is_deleted && key.context.may_miss_keys;
         if let Some(rule) = self.discarding_rule(key, leaves_tombstone) {
@@ -69,6 +78,7 @@ impl Planner<'_> {
             if !leaves_tombstone {
                 return None;
             }
+            // The transaction deleted the key and then wrote it. Discard the write, but keep the delete.
             key.content = None;
         }
         if self.emits_events {
@@ -80,7 +90,7 @@ impl Planner<'_> {
         let (action, changes, ttl) = match key.content.take() {
             Some(content) => self.store(key, content, leaves_tombstone),
             None if leaves_tombstone => {
-                // A record that the last release must read can only be ended once.
+                // A record in the previous release's format can be deleted only once.
                 let can_end = key.stored.live_record.is_some() || key.stored.status == KeyStatus::Unknown;
                 let namespace = (key.stored.is_reusable || can_end).then(|| key.context.namespace.into())?;
                 (
@@ -91,7 +101,8 @@ impl Planner<'_> {
             }
             None if !key.stored.exists => return None,
             None if key.edits.has_expired => (KeyAction::Change, Changes::default(), TtlChange::Set(0)),
-            // The record stays, so that fields that another region adds concurrently survive.
+            // The last field or member was removed. Keep the record, so that fields that another region adds
+            // concurrently survive.
             None => {
                 let ttl = if key.stored.has_ttl { TtlChange::Keep } else { TtlChange::Unpin };
                 let changes =
@@ -102,7 +113,8 @@ impl Planner<'_> {
         Some(KeyWrite { action, generation: key.stored.generation, now_ms: key.context.now_ms, changes, ttl })
     }
 
-    /// The rule by which a write is discarded. A delete never is.
+    /// Returns the logout rule that discards this write, or `None` if the write is allowed. A delete is never
+    /// discarded.
     fn discarding_rule(&self, key: &Key<'_>, leaves_tombstone: bool) -> Option<AfterDelete> {
         if leaves_tombstone && !key.exists() || sojourn_model::injected_bug!(LateSaveBeginsAnew) {
             return None;
@@ -120,6 +132,8 @@ impl Planner<'_> {
         {
             return None;
         }
+        // The write is stale only if this connection saw the key's content, and the key was deleted or logged
+        // out afterward.
         let read = self.reads.lock().last(self.database, key.name)?;
         (is_logged_out || key.stored.generation.was_deleted_since(read)).then_some(AfterDelete::IfSeenAbsent)
     }
@@ -131,6 +145,8 @@ impl Planner<'_> {
         }
     }
 
+    /// Plans the write for a key that has content, either as a change to the stored generation or as a new
+    /// generation.
     fn store(
         &self,
         key: &Key<'_>,
@@ -140,7 +156,7 @@ impl Planner<'_> {
         let succession = succession(key, &content, follows_delete);
         let is_collection = !matches!(content, Content::String(_));
         let ttl_ms = key.expires_at_ms.map(|at_ms| {
-            // That exact value means "no TTL".
+            // A TTL of exactly `OPEN_ENDED_MS` would mean "no TTL", so add one millisecond in that case.
             let ttl_ms = at_ms.saturating_sub(key.context.now_ms);
             ttl_ms + u64::from(ttl_ms == OPEN_ENDED_MS)
         });
@@ -161,6 +177,8 @@ impl Planner<'_> {
             Some(succession) => {
                 let birth = self.birth(key, &content, succession, ttl_ms);
                 let ttl = if ttl_ms.is_none() && is_collection { TtlChange::Pin } else { TtlChange::Keep };
+                // Compaction only rewrites the record, so the key keeps its principal unless the content
+                // names one.
                 let kept = (succession == Succession::Compaction).then(|| key.stored.principal.to_owned());
                 let set_auth =
                     principal.or(kept).filter(|name| !name.is_empty()).and_then(|name| auth(key, name));
@@ -183,7 +201,7 @@ impl Planner<'_> {
         ttl_ms: Option<u64>,
     ) -> KeyBirth {
         let rule = self.rule(key.name, Some(content));
-        // A statistic: under contention a key is not counted rather than delayed.
+        // This is only a statistic, so skip the key instead of waiting for the lock.
         if rule == AfterDelete::Always
             && !self.rules.has_configured_rule(key.name)
             && let Some(mut families) = self.families.try_lock()
@@ -193,7 +211,8 @@ impl Planner<'_> {
         let inherits_deadline = matches!(succession, Succession::Compaction | Succession::SingleUse);
         let deadline_ms = key.stored.absolute_deadline_ms.filter(|_| inherits_deadline);
         let left_ms = deadline_ms.map_or(u64::MAX, |at_ms| at_ms.saturating_sub(key.context.now_ms).max(1));
-        // A hash or set without a TTL is pinned. This is how long its record stays once it is empty.
+        // A hash or set without a TTL is pinned. Its idle timeout applies only once it is empty, and sets how
+        // long the record is kept.
         let untimed_ms = if matches!(content, Content::String(_)) { OPEN_ENDED_MS } else { RETENTION_MS };
         KeyBirth {
             namespace: key.context.namespace.into(),
@@ -204,7 +223,8 @@ impl Planner<'_> {
         }
     }
 
-    /// The user that the content names, which is empty for nobody. `None` if it does not tell, or has not changed there.
+    /// Extracts the logged-in user from the content. An empty string means that nobody is logged in. Returns
+    /// `None` if the user cannot be determined, or if the write did not change the relevant field.
     fn principal(&self, key: &Key<'_>, content: &Content<'_>, is_new: bool) -> Option<String> {
         if !key.edits.is_written && !is_new {
             return None;
@@ -226,7 +246,7 @@ impl Planner<'_> {
     }
 }
 
-/// How the write starts a generation. `None`: it changes the stored one.
+/// Returns the way in which the write starts a new generation, or `None` if it changes the stored generation.
 fn succession(key: &Key<'_>, content: &Content<'_>, follows_delete: bool) -> Option<Succession> {
     let stored = &key.stored;
     match stored.live_record {
@@ -235,7 +255,8 @@ fn succession(key: &Key<'_>, content: &Content<'_>, follows_delete: bool) -> Opt
         _ if follows_delete || stored.status == KeyStatus::LoggedOut => Some(Succession::Delete),
         None => Some(Succession::Recreation),
         Some(record) => {
-            // Removed fields leave markers, which other regions need. A write that replaces large content leaves them too.
+            // Removed fields leave markers that other regions need, and so does replacing large content.
+            // Compact the record once the markers take too much space.
             let is_string = matches!(content, Content::String(_));
             if record.len() <= GARBAGE_BYTES_MAX
                 || !key.edits.is_written
@@ -252,13 +273,15 @@ fn succession(key: &Key<'_>, content: &Content<'_>, follows_delete: bool) -> Opt
     }
 }
 
-/// Whether the record of what is now a string has too many markers of removed members or fields.
+/// Returns whether the record of a string key has more than `GARBAGE_BYTES_MAX` of markers for removed
+/// members or fields.
 fn has_markers(key: &Key<'_>, record: &Bytes) -> bool {
     (key.stored.layout.is_mixed || key.edits.is_replaced)
         && record.len() > stored_bytes(record, |_| true) + GARBAGE_BYTES_MAX
 }
 
-/// The stored size of the fields that this write overwrites or removes. They are no garbage yet.
+/// Returns the stored size of the fields that this write overwrites or removes, in bytes. Those fields do not
+/// count as garbage yet.
 fn removed_bytes(key: &Key<'_>, record: &Bytes) -> usize {
     stored_bytes(record, |name| key.edits.touched.contains(name.as_bytes()))
 }
@@ -278,7 +301,7 @@ fn each_entry<'r>(record: &'r Bytes, found: impl FnMut(Entry<'r>)) {
     debug_assert!(read.is_ok(), "the same record was read when the key was opened");
 }
 
-/// The changes that store content in a new generation.
+/// Returns the changes that write all of `content`, without removing anything from the record.
 fn whole(content: Content<'_>, merges_json: bool) -> Changes {
     match content {
         Content::Set(members) => set_changes(members.into_iter().collect(), Vec::new()),
@@ -286,7 +309,8 @@ fn whole(content: Content<'_>, merges_json: bool) -> Changes {
     }
 }
 
-/// The changes from the stored content to the new one. Untouched fields stay out, so other regions may change them.
+/// Returns the changes that turn the stored content into `content`. Unchanged fields are omitted, so that
+/// concurrent changes from other regions survive.
 fn difference(key: &Key<'_>, content: Content<'_>, merges_json: bool) -> Changes {
     let touched = key.edits.touched.iter();
     match content {
@@ -312,7 +336,8 @@ fn difference(key: &Key<'_>, content: Content<'_>, merges_json: bool) -> Changes
     }
 }
 
-/// The changes that replace everything in the record. Of a JSON object, members that equal the stored ones stay out.
+/// Returns the changes that replace all of the record's content. JSON members whose values are unchanged are
+/// omitted.
 fn replacement(key: &Key<'_>, content: Option<Content<'_>>, merges_json: bool) -> Changes {
     let mut attributes = BTreeMap::new();
     let mut members = Members::new();
@@ -326,6 +351,8 @@ fn replacement(key: &Key<'_>, content: Option<Content<'_>>, merges_json: bool) -
         });
     }
     let mut changes = content.map(|content| whole(content, merges_json)).unwrap_or_default();
+    // This also removes every new attribute from `attributes`, which leaves only the stored attributes that
+    // must be deleted.
     changes.set_attributes.retain(|(name, value)| {
         attributes.remove(&**name) != Some((ValueKind::Json, &value.bytes[..]))
             || value.kind != ValueKind::Json
@@ -343,11 +370,13 @@ fn set_changes(add: Vec<Bytes>, remove: Vec<Bytes>) -> Changes {
     Changes { change_sets: change.into_iter().collect(), ..Changes::default() }
 }
 
-/// The login of a change, if the content names another user than the record.
+/// Returns the login to write if `principal` differs from the user that the record stores.
 fn login(key: &Key<'_>, principal: Option<String>) -> Option<AuthBlock> {
     auth(key, principal.filter(|name| name != key.stored.principal)?)
 }
 
+/// Builds the login for `principal`, where an empty name means that nobody is logged in. Returns `None` if
+/// the name is not a valid principal.
 fn auth(key: &Key<'_>, principal: String) -> Option<AuthBlock> {
     (principal.is_empty() || check_principal(&principal).is_ok()).then(|| AuthBlock {
         level: u32::from(!principal.is_empty()),

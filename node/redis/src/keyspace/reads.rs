@@ -1,22 +1,27 @@
-//! PURE. The generation that one connection last read of each key with the rule `if_seen_absent`.
+//! Tracks the generation of each key that a connection last read, for the `if_seen_absent` logout rule.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeMap;
 
 use sojourn_model::session::Generation;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-/// A connection remembers at least so many of the keys that it read last. A web request reads one.
+/// The minimum number of recently read keys that a connection remembers. A typical web request reads only
+/// one.
 const KEYS_MIN: usize = 1_024;
 
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     newer: BTreeMap<u128, Generation>,
-    /// Forgotten as a whole, so that no read has to search for the oldest entry.
+    /// The previous contents of `recent_reads`. They are dropped all at once, which avoids searching for the
+    /// oldest entry.
     older: BTreeMap<u128, Generation>,
 }
 
 impl Reads {
-    /// `None`: the connection saw the key absent, or deleted it itself.
+    /// Records the generation that the connection read. `None` means that the connection saw the key absent,
+    /// or deleted it.
     pub(super) fn note(&mut self, database: u32, name: &[u8], generation: Option<Generation>) {
         let id = id(database, name);
         self.older.remove(&id);

@@ -1,4 +1,6 @@
-//! PURE. The Redis serialization protocol (RESP 2 and 3), on the server's side.
+//! The server side of the Redis serialization protocol (RESP2 and RESP3).
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 mod read;
 mod reply;

@@ -1,48 +1,54 @@
-//! PURE. Reads commands: arrays of bulk strings, or a line that somebody has typed.
+//! Parses commands, which are either arrays of bulk strings or inline commands (plain text lines). The
+//! *parts* of a command are its name and its arguments.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
 
-/// A line that is longer is no command.
+/// The maximum length of an inline command or a length header, in bytes.
 const LINE_BYTES_MAX: usize = 64 << 10;
-/// A longer number is no length. Without this bound, leading zeros could fill the buffer.
+/// The maximum number of digits in a length header. Without this limit, leading zeros could fill the buffer.
 const DIGITS_MAX: usize = 18;
-/// Room for so many parts is kept while a connection waits.
+/// The capacity that the list of argument ranges keeps while a connection is idle.
 const PARTS_KEPT: usize = 128;
 const RECEIVE_BYTES: usize = 12 << 10;
 
-/// What one command may have.
+/// The limits that the parser enforces on incoming commands.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
-    /// Its parts, the name included.
+    /// The maximum number of arguments in a command, including the command name.
     pub(crate) parts_max: usize,
-    /// All parts together, in bytes.
+    /// The maximum total size of a command's name and arguments, in bytes.
     pub(crate) bytes_max: usize,
-    /// How many commands are read ahead under these limits.
+    /// The maximum number of commands that are parsed ahead of their execution.
     pub(crate) commands_max: usize,
 }
 
-/// What was received and not yet carried out. The bytes may come in any pieces.
+/// An incremental command parser that buffers the received commands until they are executed. The input may be
+/// split at any byte.
 #[derive(Debug, Default)]
 pub(crate) struct Reader {
     input: Vec<u8>,
-    /// How much of it was read.
+    /// The offset in `input` up to which the bytes have been parsed.
     at: usize,
-    /// Places in `input`.
+    /// The byte range in `input` of each parsed command name and argument.
     parts: Vec<Range<usize>>,
-    /// The whole commands, as places in `parts`.
+    /// The complete commands, each as a range of indexes into `part_ranges`.
     commands: VecDeque<Range<usize>>,
-    /// Of the command after these: where in `parts` it begins, how many parts it lacks, and the length of the others.
+    /// The index in `part_ranges` at which the incomplete command starts.
     first_part: usize,
+    /// The number of bulk strings that the incomplete command still needs.
     parts_left: usize,
     bytes: usize,
-    /// What is wrong behind the whole commands.
+    /// The protocol error that follows the complete commands. It is reported once those commands have been
+    /// consumed.
     error: Option<String>,
 }
 
-/// The name and the arguments of a command, in the receive buffer.
+/// A command's name and arguments, borrowed from the receive buffer.
 #[derive(Clone, Copy)]
 pub(crate) struct Parts<'a> {
     input: &'a [u8],
@@ -57,8 +63,11 @@ impl<'a> Parts<'a> {
 }
 
 impl Reader {
-    /// Lets `receive` append what has come, once no whole command is left. A connection that waits between commands keeps
-    /// no buffer, so those at work use the same few, which stay in the CPU's cache.
+    /// Drops the consumed bytes, and calls `receive` to append new input. Must be called only when no
+    /// complete command is left.
+    ///
+    /// An idle connection frees its buffer. Active connections therefore reuse the same few allocations,
+    /// which stay in the CPU cache.
     pub(crate) fn receive<T>(&mut self, receive: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let done = self.parts.first().map_or(self.at, |part| part.start);
         if done > 0 {
@@ -75,11 +84,11 @@ impl Reader {
         received
     }
 
-    /// Reads further commands unless some are left. False: there is none until more bytes have come.
+    /// Parses more commands if none are queued. Returns whether a complete command is available.
     ///
     /// # Errors
-    /// What comes is no command, or passes a limit; the text is the one that Redis has for it. Nothing after it can be
-    /// understood.
+    /// Returns the Redis error text if the input is malformed or exceeds a limit. The rest of the input
+    /// cannot be parsed after an error.
     pub(crate) fn fill(&mut self, limits: Limits) -> Result<bool, String> {
         if self.commands.is_empty() && self.error.is_none() {
             self.parts.drain(..std::mem::take(&mut self.first_part));
@@ -88,23 +97,24 @@ impl Reader {
         if self.commands.is_empty() { self.error.clone().map_or(Ok(false), Err) } else { Ok(true) }
     }
 
-    /// The memory that it holds.
+    /// Returns the memory that the buffers use, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.input.capacity() + self.parts.capacity() * size_of::<Range<usize>>()
     }
 
-    /// The commands that are left.
+    /// Iterates over the complete commands that have not been consumed yet.
     #[inline]
     pub(crate) fn commands(&self) -> impl Iterator<Item = Parts<'_>> {
         self.commands.iter().map(|parts| Parts { input: &self.input, ranges: &self.parts[parts.clone()] })
     }
 
-    /// The first commands are done.
+    /// Removes the first `count` commands from the queue.
     pub(crate) fn skip(&mut self, commands: usize) {
         self.commands.drain(..commands);
     }
 
-    /// Takes a copy of the first command, so that what is kept of it does not hold the whole buffer.
+    /// Removes the first command and returns a copy of it. Copying ensures that a retained argument does not
+    /// keep the whole buffer alive.
     pub(crate) fn take(&mut self) -> Vec<Bytes> {
         let parts = &self.parts[self.commands.pop_front().unwrap_or_default()];
         parts.iter().map(|part| Bytes::copy_from_slice(&self.input[part.clone()])).collect()
@@ -115,7 +125,7 @@ impl Reader {
             && (self.parts_left > 0 || self.begin_command(limits)?)
             && self.read_parts(limits)?
         {
-            // Redis takes an empty command for none.
+            // Redis ignores empty commands.
             if self.first_part < self.parts.len() {
                 self.commands.push_back(self.first_part..self.parts.len());
                 self.first_part = self.parts.len();
@@ -124,7 +134,8 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads the number of parts, or a whole command that was typed. False if the line has not arrived.
+    /// Parses the array header of a command, or a whole inline command. Returns `false` if the line is
+    /// incomplete.
     fn begin_command(&mut self, limits: Limits) -> Result<bool, String> {
         let Some((line, line_bytes)) = first_line(&self.input[self.at..])? else { return Ok(false) };
         if line.first() == Some(&b'*') {
@@ -140,7 +151,7 @@ impl Reader {
         Ok(true)
     }
 
-    /// False if some parts of the command have not arrived.
+    /// Parses the remaining bulk strings of the current command. Returns `false` if more input is needed.
     fn read_parts(&mut self, limits: Limits) -> Result<bool, String> {
         while self.parts_left > 0 {
             let Some((length, line_bytes)) = part_length(&self.input[self.at..])? else { return Ok(false) };
@@ -165,11 +176,12 @@ impl Reader {
     }
 }
 
-/// The length that the line before a part tells, and the length of that line. What is no length is too long.
+/// Parses a `$<length>` header, and returns the declared length and the header's own length. An invalid
+/// length is returned as `usize::MAX`, so that it fails the size check.
 #[inline(always)]
 fn part_length(input: &[u8]) -> Result<Option<(usize, usize)>, String> {
     let digit = |byte: u8| usize::from(byte - b'0');
-    // Names, options and keys are short.
+    // Fast path for one- and two-digit lengths, which cover most command names, options and keys.
     Ok(Some(match *input {
         [b'$', ones @ b'0'..=b'9', b'\r', b'\n', ..] => (digit(ones), 4),
         [b'$', tens @ b'0'..=b'9', ones @ b'0'..=b'9', b'\r', b'\n', ..] => {
@@ -186,7 +198,8 @@ fn part_length(input: &[u8]) -> Result<Option<(usize, usize)>, String> {
     }))
 }
 
-/// A line without its end, and its length with it.
+/// Returns the first line without its terminator, and the line's length including the terminator. Returns
+/// `None` if the line is incomplete.
 #[inline(always)]
 fn first_line(input: &[u8]) -> Result<Option<(&[u8], usize)>, String> {
     let Some(end) = input.iter().take(LINE_BYTES_MAX).position(|byte| *byte == b'\n') else {
@@ -197,7 +210,7 @@ fn first_line(input: &[u8]) -> Result<Option<(&[u8], usize)>, String> {
     Ok(Some((line.strip_suffix(b"\r").unwrap_or(line), end + 1)))
 }
 
-/// The number behind the first byte of a line.
+/// Parses the integer that follows the type byte (`*` or `$`) of a header line.
 fn number(line: &[u8]) -> Option<i64> {
     let (sign, digits) = match line.get(1..)? {
         [b'-', digits @ ..] => (-1, digits),
@@ -207,8 +220,8 @@ fn number(line: &[u8]) -> Option<i64> {
     (1..=DIGITS_MAX).contains(&digits.len()).then(|| Some(sign * digits.iter().try_fold(0, add)?))?
 }
 
-/// The parts of a line that somebody has typed, with `"…"` and `'…'` around those that have spaces. None if a quote is
-/// not closed. The parts are moved to the front of the line, without their quotes.
+/// Splits an inline command at whitespace outside of single or double quotes, and returns the range of each
+/// argument. Removes the quotes by rewriting the line in place. Returns `None` if a quote is not closed.
 fn typed(input: &mut [u8], line: Range<usize>) -> Option<Vec<Range<usize>>> {
     let (mut parts, mut start, mut end, mut quote) = (Vec::new(), None, line.start, None);
     for at in line {
@@ -244,7 +257,8 @@ mod tests {
         bytes
     }
 
-    /// All commands of some bytes that come in pieces, and what was wrong in the end.
+    /// Feeds `bytes` to a reader in chunks of `piece` bytes. Returns the parsed commands and the protocol
+    /// error, if any.
     fn read(bytes: &[u8], piece: usize) -> (Vec<Vec<Bytes>>, Option<String>) {
         let (mut reader, mut commands) = (Reader::default(), Vec::new());
         for piece in bytes.chunks(piece) {

@@ -1,60 +1,60 @@
-//! PURE. Replies, in the form that the client has asked for.
+//! Redis replies, and their RESP2 and RESP3 encodings.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::borrow::Cow;
 
 use bytes::{BufMut, Bytes};
 
-/// The version of the protocol that a connection speaks.
+/// The RESP version that a connection uses.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Version {
-    /// RESP2, until the client says otherwise.
+    /// RESP2, which a connection uses until the client sends `HELLO 3`.
     #[default]
     Two,
-    /// RESP3.
+    /// RESP3, which adds types such as maps, sets and push messages.
     Three,
 }
 
-/// What a command is answered.
+/// A reply to a Redis client, independent of the protocol version.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Reply {
-    /// A word, as `OK`.
+    /// A simple string, such as `OK`.
     Word(Cow<'static, str>),
-    /// What went wrong. It begins with a code in capitals, which clients look for.
+    /// An error message. It starts with an uppercase error code, which clients use to classify it.
     Error(String),
-    /// A number.
     Integer(i64),
-    /// Bytes.
+    /// A binary-safe bulk string.
     Bulk(Bytes),
-    /// Nothing, where there could be a value.
+    /// A null bulk string, such as the reply to `GET` for a missing key.
     Nil,
-    /// Nothing, where there could be an array: the reply to an aborted `EXEC`.
+    /// A null array, such as the reply to an aborted `EXEC`.
     NilArray,
-    /// Some replies in order.
     Array(Vec<Reply>),
-    /// Names with values: an array of both in turn to a client that speaks RESP2.
+    /// A map. RESP2 encodes it as an array of alternating names and values.
     Map(Vec<(Reply, Reply)>),
-    /// Text for people.
+    /// Human-readable text, such as the `INFO` reply. RESP2 encodes it as a bulk string.
     Text(String),
-    /// Members of a set.
+    /// An unordered set. RESP2 encodes it as an array.
     Set(Vec<Reply>),
-    /// What a client did not ask for now: a message of a channel.
+    /// An out-of-band message, such as a pub/sub message. RESP2 encodes it as an array.
     Push(Vec<Reply>),
 }
 
 impl Reply {
     pub(crate) const OK: Self = Self::Word(Cow::Borrowed("OK"));
 
-    /// A word that stands for itself.
+    /// Creates a simple string reply from static text, which must not contain line breaks.
     pub(crate) const fn word(word: &'static str) -> Self {
         Self::Word(Cow::Borrowed(word))
     }
 
-    /// A text as bytes.
+    /// Creates a bulk string reply.
     pub(crate) fn bulk(text: impl Into<Bytes>) -> Self {
         Self::Bulk(text.into())
     }
 
-    /// About how much memory its values take.
+    /// Returns the approximate memory size of the reply, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let content = match self {
             Self::Bulk(bytes) => bytes.len(),
@@ -67,16 +67,17 @@ impl Reply {
         size_of::<Self>() + content
     }
 
-    /// Appends bytes as [`Self::Bulk`] does.
+    /// Encodes `bytes` as a bulk string and appends it to `out`, without creating a reply.
     pub(crate) fn write_bulk(bytes: &[u8], out: &mut Vec<u8>) {
         put_bulk(out, b'$', bytes);
     }
 
-    /// Appends the reply to what is sent.
+    /// Encodes the reply in the given protocol version and appends it to `out`.
     pub(crate) fn write(&self, version: Version, out: &mut Vec<u8>) {
         match self {
             Self::Word(Cow::Borrowed(word)) => put_line(out, b'+', word.as_bytes()),
-            // One line, whatever a script or a message has put there.
+            // Replace line breaks, because text from a script or a client could otherwise inject another
+            // reply.
             Self::Word(Cow::Owned(text)) => put_line(out, b'+', text.replace(['\r', '\n'], " ").as_bytes()),
             Self::Error(message) => put_line(out, b'-', message.replace(['\r', '\n'], " ").as_bytes()),
             Self::Integer(number) => put_number(out, b':', *number),

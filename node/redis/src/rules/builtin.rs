@@ -1,11 +1,14 @@
-//! PURE. Recognizes the keys of session libraries.
+//! Recognizes the keys of well-known session libraries.
 //!
-//! A false match silently discards an application's writes, so a rule matches a library's whole key shape or a
-//! signature in its value, never a prefix alone.
+//! A false match would silently discard an application's writes. A rule therefore matches a library's whole
+//! key format or a signature in its value, and never only a prefix.
 //!
-//! Some libraries have no rule on purpose. oauth2-proxy, Authelia, gorilla's redistore, starsessions and
-//! Flask-Session up to 0.5 write the cookie's ID again after a delete, over pooled connections, so a new login
-//! cannot be told from a stale write. The keys of Gitea, Moodle and mod_auth_openidc have no distinctive prefix.
+//! Some libraries intentionally have no rule. oauth2-proxy, Authelia, gorilla's redistore, starsessions and
+//! Flask-Session up to 0.5 reuse the cookie's ID after a delete, over pooled connections. For them, a new
+//! login is indistinguishable from a stale write. The keys of Gitea, Moodle and mod_auth_openidc have no
+//! distinctive prefix.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use sojourn_config::AfterDelete;
 
@@ -13,9 +16,9 @@ use super::shape::{
     UUID_LEN, contains, is_base64url, is_id, is_lower_alphanumeric, is_lower_hex, is_uuid, split_tail,
 };
 
-/// How far into a value a signature is searched for.
+/// The number of bytes at the start of a value that are searched for a library's signature.
 const SIGNATURE_WINDOW: usize = 1024;
-/// A signature counts only if the key ends in an ID of at least this length.
+/// The minimum length of the ID that a key must end with to be recognized by a signature in its value.
 const SIGNED_ID_LEN_MIN: usize = 24;
 
 const EXPRESS_PREFIX: &[u8] = b"sess:";
@@ -28,7 +31,7 @@ pub(super) enum Library {
     AspNetTickets,
     BetterAuth,
     Django,
-    /// express-session and @fastify/session, which share their stores.
+    /// express-session and @fastify/session, which use the same Redis stores.
     Express,
     Flask,
     Koa,
@@ -45,15 +48,15 @@ pub(super) enum Library {
 }
 
 impl Library {
-    /// `value` is empty if it is unknown or not a string.
+    /// Identifies the library that wrote a key. `value` is empty if it is unknown or not a string.
     pub(super) fn detect(name: &[u8], value: &[u8]) -> Option<Self> {
         by_prefix(name).or_else(|| by_suffix(name)).or_else(|| by_signature(name, value))
     }
 
     pub(super) fn logout_rule(self) -> AfterDelete {
         match self {
-            // These generate a new ID when the cookie's session is missing, so only a stale request writes a
-            // deleted key.
+            // These libraries generate a new ID when the cookie's session is missing, so only a stale request
+            // writes a deleted key.
             Self::Aiohttp
             | Self::AspNetTickets
             | Self::BetterAuth
@@ -64,7 +67,8 @@ impl Library {
             | Self::Rack
             | Self::Scs
             | Self::Spring => AfterDelete::Never,
-            // These can keep the cookie's ID, but a PHP request has its connection to itself.
+            // These libraries can reuse the cookie's ID. A PHP request has its own connection, so that
+            // connection's reads reveal whether a write is stale.
             Self::Laravel | Self::Magento | Self::MediaWiki | Self::Php | Self::Symfony => {
                 AfterDelete::IfSeenAbsent
             }
@@ -72,7 +76,7 @@ impl Library {
     }
 }
 
-/// Libraries whose keys are a fixed prefix and an ID.
+/// Detects the libraries whose keys consist of a fixed prefix and an ID.
 fn by_prefix(name: &[u8]) -> Option<Library> {
     let is = |prefix: &[u8], fits: fn(&[u8]) -> bool| name.strip_prefix(prefix).is_some_and(fits);
     if is(EXPRESS_PREFIX, |id| is_id(id, 32, is_base64url)) {
@@ -96,18 +100,21 @@ fn by_prefix(name: &[u8]) -> Option<Library> {
     }
 }
 
-/// Any ID that PHP can be configured to generate. The alphabet has no `_`, which excludes the `_LOCK` keys.
+/// Returns whether some PHP configuration can generate `id`. The alphabet has no `_`, which excludes the
+/// `_LOCK` keys.
 fn is_php_id(id: &[u8]) -> bool {
     let in_alphabet = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b',' | b'-');
     (22..=256).contains(&id.len()) && id.iter().all(in_alphabet)
 }
 
-/// The IDs of PHP's defaults and of its sample `php.ini`, for prefixes too short to be distinctive.
+/// Returns whether `id` has the format of PHP's default settings or of its sample `php.ini`. This stricter
+/// check is for prefixes that are too short to be distinctive.
 fn is_default_php_id(id: &[u8]) -> bool {
     matches!(id.len(), 26 | 32) && id.iter().all(is_lower_alphanumeric)
 }
 
-/// Libraries whose keys start with a name that the application chooses and end in a marker and an ID.
+/// Detects the libraries whose keys start with an application-defined prefix, and end with a fixed marker and
+/// an ID.
 fn by_suffix(name: &[u8]) -> Option<Library> {
     let is = |marker: &[u8], len: usize, fits: fn(&[u8]) -> bool| {
         split_tail(name, len).is_some_and(|(head, id)| head.ends_with(marker) && fits(id))
@@ -132,7 +139,8 @@ fn by_suffix(name: &[u8]) -> Option<Library> {
     }
 }
 
-/// `shop:2::` and the SHA-256 of the ID. The `2` is Rack's ID version, not the end of `v2` or `42`.
+/// Returns whether `name` is a Rack session key, such as `shop:2::` followed by the SHA-256 of the ID. The
+/// `2` is Rack's ID version, so it must not be part of `v2` or `42`.
 fn is_rack(name: &[u8]) -> bool {
     let Some((head, digest)) = split_tail(name, 64) else { return false };
     let Some(namespace) = head.strip_suffix(b"2::") else { return false };
@@ -141,7 +149,8 @@ fn is_rack(name: &[u8]) -> bool {
     is_version && digest.iter().all(is_lower_hex)
 }
 
-/// `shop_database_`, the cache prefix (`shop_cache:`, or empty in Laravel 11), and 40 letters and digits.
+/// Returns whether `name` is a Laravel session key. Such a key consists of a database prefix
+/// (`shop_database_`), a cache prefix (`shop_cache:`, or empty in Laravel 11), and 40 letters and digits.
 fn is_laravel(name: &[u8]) -> bool {
     let Some((head, id)) = split_tail(name, 40) else { return false };
     let Some((b':' | b'_' | b'-', prefix)) = head.split_last() else { return false };
@@ -149,11 +158,12 @@ fn is_laravel(name: &[u8]) -> bool {
     let has_prefix = prefix.ends_with(b"_database")
         || prefix.ends_with(b"-database")
         || (prefix.ends_with(b"cache") && contains(prefix, b"database"));
-    // Cache entries and rate limiters share the prefix, and are often named by a SHA-1 of the same length.
+    // Exclude hexadecimal IDs. Cache entries and rate limiters use the same prefix, and are often named by a
+    // SHA-1 hash of the same length.
     has_prefix && id.iter().all(u8::is_ascii_alphanumeric) && !id.iter().all(is_lower_hex)
 }
 
-/// Libraries that are recognized under any prefix by the JSON that they write.
+/// Detects a library under any key prefix, by the structure of the JSON that it writes.
 fn by_signature(name: &[u8], value: &[u8]) -> Option<Library> {
     if !value.starts_with(b"{") {
         return None;
@@ -174,14 +184,15 @@ fn by_signature(name: &[u8], value: &[u8]) -> Option<Library> {
     }
 }
 
-/// express-session serializes the cookie first, as a flat object.
+/// Returns whether `value` starts with the flat `cookie` object that express-session serializes first.
 fn has_express_cookie(value: &[u8]) -> bool {
     let members =
         value.strip_prefix(br#"{"cookie":{"#).and_then(|rest| rest.split(|byte| *byte == b'}').next());
     members.is_some_and(|members| contains(members, br#""originalMaxAge":"#))
 }
 
-/// koa-session appends `_expire` and `_maxAge`, or `_session` for a cookie without an expiry.
+/// Returns whether `value` ends with the members that koa-session appends: `_expire` and `_maxAge`, or
+/// `_session` for a cookie without an expiry.
 fn has_koa_expiry(value: &[u8]) -> bool {
     let Some(members) = value.strip_suffix(b"}") else { return false };
     let before_max_age = strip_number(members).strip_suffix(br#","_maxAge":"#);
@@ -194,7 +205,7 @@ fn strip_number(text: &[u8]) -> &[u8] {
     &text[..text.len() - digits]
 }
 
-/// Better Auth names the key after the session's token, which the value repeats.
+/// Returns whether `value` is a Better Auth session, which contains the same token that ends the key's name.
 fn has_own_token(name: &[u8], value: &[u8]) -> bool {
     const MEMBER: &[u8] = br#""token":""#;
     const TOKEN_LEN: usize = 32;
@@ -203,7 +214,7 @@ fn has_own_token(name: &[u8], value: &[u8]) -> bool {
     session.windows(MEMBER.len() + TOKEN_LEN).any(|window| window.strip_prefix(MEMBER) == Some(token))
 }
 
-/// Where Passport, Django and Spring Security store the logged-in user.
+/// The paths at which Passport, Django and Spring Security store the logged-in user.
 pub(super) struct PrincipalPaths {
     passport: Vec<String>,
     django: Vec<String>,
@@ -225,8 +236,8 @@ impl PrincipalPaths {
             Some(Library::Express) => &self.passport,
             Some(Library::Django) => &self.django,
             Some(Library::Spring) => &self.spring,
-            // A default prefix is enough here: looking for a user discards nothing, and a global logout must
-            // also find sessions with custom IDs.
+            // A default prefix is enough here, because extracting a user never discards a write. A global
+            // logout must also find sessions with custom IDs.
             _ if name.starts_with(EXPRESS_PREFIX) => &self.passport,
             _ if name.starts_with(b":1:django.contrib.sessions.") => &self.django,
             _ if name.starts_with(SPRING_PREFIX) => &self.spring,

@@ -1,7 +1,10 @@
-//! PURE. Per-key settings: the logout rule, JSON merging, the principal's location and listing.
+//! Resolves the per-key settings: the logout rule, JSON merging, the location of the principal, and whether
+//! the key is listed.
 //!
-//! Each setting resolves on its own: the first configured prefix that matches the key and sets it wins, and the
-//! built-in rule of the key's session library applies otherwise.
+//! Each setting is resolved independently. The first configured prefix that matches the key and defines the
+//! setting wins. If there is none, the built-in rule of the key's session library applies.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 mod builtin;
 mod families;
@@ -15,7 +18,7 @@ use sojourn_config::{AfterDelete, PrefixConfig};
 
 use self::builtin::{Library, PrincipalPaths};
 
-/// The configured prefixes on top of the built-in rules.
+/// The per-key settings from the `[[redis.prefix]]` sections, with the built-in rules as a fallback.
 pub(crate) struct Rules {
     after_delete: ByPrefix<AfterDelete>,
     json: ByPrefix<bool>,
@@ -35,12 +38,14 @@ impl Rules {
         }
     }
 
-    /// The logout rule that the key's name implies. Runs on every read, so it does not allocate.
+    /// Returns the logout rule for a key, based only on its name. This runs on every read, so it must not
+    /// allocate.
     pub(crate) fn logout_rule(&self, name: &[u8]) -> AfterDelete {
         self.logout_rule_for(name, &[])
     }
 
-    /// The logout rule of a string key, which a signature in its value can also imply.
+    /// Returns the logout rule for a string key, based on its name and on any session library signature in
+    /// its value.
     pub(crate) fn logout_rule_for(&self, name: &[u8], value: &[u8]) -> AfterDelete {
         match self.after_delete.get(name) {
             Some(configured) => *configured,
@@ -48,18 +53,19 @@ impl Rules {
         }
     }
 
-    /// Whether the operator has chosen the key's logout rule, which may be `always`.
+    /// Returns whether a configured prefix sets the key's logout rule, even if it sets the rule to `always`.
     pub(crate) fn has_configured_rule(&self, name: &[u8]) -> bool {
         self.after_delete.get(name).is_some()
     }
 
-    /// Whether the members of a JSON value merge across regions. No built-in rule enables this.
+    /// Returns whether the key's JSON members are merged individually across regions. No built-in rule
+    /// enables this.
     pub(crate) fn merges_json(&self, name: &[u8]) -> bool {
         self.json.get(name).is_some_and(|merges| *merges)
     }
 
-    /// The field that names the user, followed by the path inside it; empty if there is none. `value` is `None`
-    /// for a hash.
+    /// Returns the path to the user name in the key's content, or an empty path if none is known. The first
+    /// element names a top-level member or a hash field. `value` is `None` for a hash.
     pub(crate) fn principal_path(&self, name: &[u8], value: Option<&[u8]>) -> &[String] {
         match self.principal.get(name) {
             Some(configured) => configured,
@@ -67,18 +73,19 @@ impl Rules {
         }
     }
 
-    /// Whether the record stores the key's name, for `KEYS` and `SCAN`. The first matching prefix decides, so an
-    /// earlier, longer prefix can keep its names off the disk.
+    /// Returns whether the key's name is stored in its record, for `KEYS` and `SCAN`. The first matching
+    /// prefix decides, so an earlier, longer prefix can exclude some keys.
     pub(crate) fn is_listed(&self, name: &[u8]) -> bool {
         self.listed.get(name).is_some_and(|listed| *listed)
     }
 
-    /// Whether every key that starts with `prefix` is listed.
+    /// Returns whether every key that starts with `prefix` is listed.
     pub(crate) fn lists_all_with_prefix(&self, prefix: &[u8]) -> bool {
         for (configured, listed) in &self.listed.0 {
             if prefix.starts_with(configured.as_bytes()) {
                 return *listed;
             }
+            // An earlier, longer prefix excludes some of the keys that start with `prefix`.
             if !listed && configured.as_bytes().starts_with(prefix) {
                 return false;
             }
@@ -87,7 +94,7 @@ impl Rules {
     }
 }
 
-/// The prefixes that set one setting, in configuration order.
+/// The values of one setting by key prefix, in configuration order.
 struct ByPrefix<T>(Vec<(String, T)>);
 
 impl<T> ByPrefix<T> {

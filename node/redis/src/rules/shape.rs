@@ -1,4 +1,6 @@
-//! PURE. The formats of generated IDs, judged by length and alphabet.
+//! Recognizes the formats of generated IDs by their length and alphabet.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 /// The length of a hyphenated UUID.
 pub(super) const UUID_LEN: usize = 36;
@@ -16,7 +18,7 @@ pub(super) fn is_lower_hex(byte: &u8) -> bool {
     matches!(byte, b'0'..=b'9' | b'a'..=b'f')
 }
 
-/// Whether `id` is exactly `len` characters of one alphabet.
+/// Returns whether `id` has exactly `len` bytes, all of which are in `alphabet`.
 #[inline]
 pub(super) fn is_id(id: &[u8], len: usize, alphabet: impl Fn(&u8) -> bool) -> bool {
     // Without an early exit the loop is vectorized, and random IDs cause no branch mispredictions.
@@ -31,7 +33,7 @@ pub(super) fn is_uuid(id: &[u8]) -> bool {
     id.len() == UUID_LEN && id.iter().enumerate().all(fits)
 }
 
-/// Splits off the last `len` bytes.
+/// Splits `name` before its last `len` bytes. Returns `None` if `name` is shorter than that.
 pub(super) fn split_tail(name: &[u8], len: usize) -> Option<(&[u8], &[u8])> {
     name.split_at_checked(name.len().checked_sub(len)?)
 }

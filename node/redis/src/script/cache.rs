@@ -1,4 +1,4 @@
-//! The script cache behind `EVALSHA`.
+//! The script cache for `EVALSHA`.
 
 use std::collections::HashMap;
 
@@ -7,10 +7,11 @@ use parking_lot::Mutex;
 
 use super::sha1_hex;
 
-/// Total size of the cached scripts. Beyond it the cache is cleared, and clients resend their scripts after `NOSCRIPT`.
+/// The maximum total size of the cached scripts, in bytes. When it is exceeded the cache is cleared, and
+/// clients resend their scripts after a `NOSCRIPT` error.
 const TEXTS_BYTES_MAX: usize = 4 << 20;
 
-/// The scripts that clients may call by their hash.
+/// The source code of the scripts that clients can run by SHA-1 hash.
 #[derive(Default)]
 pub(crate) struct Scripts(Mutex<Texts>);
 
@@ -41,7 +42,6 @@ impl Scripts {
         self.0.lock().by_hash.get(&hash).cloned()
     }
 
-    /// Clears the cache.
     pub(crate) fn forget(&self) {
         *self.0.lock() = Texts::default();
     }

@@ -1,4 +1,6 @@
-//! PURE. Errors raised inside a script, and the replies that they become.
+//! Errors that are raised inside a script, and their conversion to error replies.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use mlua::{Lua, Value};
 
@@ -14,7 +16,8 @@ pub(super) fn coded(message: impl Into<String>) -> mlua::Error {
     mlua::Error::external(CodedError(message.into()))
 }
 
-/// An error of a library function. Like Lua's own errors, it starts with the caller's position.
+/// Creates an error for a library function. Like Lua's own errors, the message starts with the caller's
+/// position in the script.
 pub(super) fn located(lua: &Lua, message: impl std::fmt::Display) -> mlua::Error {
     mlua::Error::runtime(match script_line(lua, 1) {
         Some(line) => format!("user_script:{line}: {message}"),
@@ -22,14 +25,15 @@ pub(super) fn located(lua: &Lua, message: impl std::fmt::Display) -> mlua::Error
     })
 }
 
-/// The current line of a stack frame, if the frame belongs to the script.
+/// Returns the current line of the stack frame at `level`, or `None` if that frame does not belong to the
+/// script.
 fn script_line(lua: &Lua, level: usize) -> Option<usize> {
     lua.inspect_stack(level, |frame| {
         frame.current_line().filter(|_| frame.source().source.as_deref() == Some(SOURCE))
     })?
 }
 
-/// The message of an error, without the traceback that mlua adds.
+/// Returns an error's message, without the traceback that mlua adds.
 pub(super) fn message(error: &mlua::Error) -> String {
     match error {
         mlua::Error::CallbackError { cause, .. } => message(cause),
@@ -47,7 +51,8 @@ fn is_coded(error: &mlua::Error) -> bool {
     }
 }
 
-/// What `pcall` returns for a caught error: as in Redis 7.0, errors of commands are plain strings.
+/// Converts a caught error to the value that `pcall` returns. As in Redis 7.0, command errors become plain
+/// strings.
 pub(super) fn caught(lua: &Lua, error: Value) -> mlua::Result<Value> {
     match &error {
         Value::Error(error) => lua.create_string(message(error)).map(Value::String),
@@ -59,9 +64,11 @@ pub(super) fn caught(lua: &Lua, error: Value) -> mlua::Result<Value> {
     }
 }
 
-/// The message handler for uncaught errors. Returns the error reply's text and the script's current line.
+/// Handles an uncaught error as Lua's message handler. Returns a table with the error reply's `text` and the
+/// script's current `line`.
 pub(super) fn uncaught(lua: &Lua, error: Value) -> mlua::Result<mlua::Table> {
-    /// Library functions add only a few frames above the script's own.
+    /// The number of stack frames to search for the script's frame. Library functions add only a few frames
+    /// above it.
     const FRAMES_MAX: usize = 8;
 
     let text = match &error {

@@ -1,7 +1,7 @@
-//! Runs scripts within their limits.
+//! Compiles and runs scripts in a sandbox with resource limits.
 //!
-//! Creating a Lua state costs far more than a typical script, so each thread reuses one. `sandbox.lua` isolates the
-//! scripts from each other.
+//! Creating a Lua state costs far more than running a typical script, so each thread reuses one state.
+//! `sandbox.lua` isolates the scripts from each other.
 
 use std::cell::{Cell, RefCell};
 
@@ -13,27 +13,30 @@ use super::{Deadline, MEMORY_BYTES_MAX, failure, library, limits, sha1_hex, sheb
 use crate::protocol::Reply;
 
 const CALLS_MAX: usize = 10_000;
-/// Compiling cannot be interrupted, and takes quadratic time for long chains of `elseif` or `break`.
+/// The maximum size of a script's source, in bytes. Compilation cannot be interrupted, and takes quadratic
+/// time for long chains of `elseif` or `break`.
 const SOURCE_BYTES_MAX: usize = 256 << 10;
-/// A state that has grown beyond this is dropped. That bounds the compiled scripts that it caches, and the garbage
-/// that counts against the next script's memory limit.
+/// The maximum heap size of a Lua state that is reused, in bytes. Dropping larger states limits both the
+/// cached compiled scripts and the garbage that counts against the next script's memory limit.
 const REUSED_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
     static IDLE: Cell<Option<Interpreter>> = const { Cell::new(None) };
 }
 
-/// A script with its `KEYS` and `ARGV`.
+/// A script's source code, with its `KEYS` and `ARGV`.
 pub(crate) struct Script<'a> {
     pub(crate) text: &'a [u8],
     pub(crate) keys: &'a [&'a [u8]],
     pub(crate) arguments: &'a [&'a [u8]],
 }
 
-/// Runs a script once. `call` executes the commands of `redis.call` and `redis.pcall`; it gets at least the name.
+/// Runs a script once. `call` executes each command from `redis.call` and `redis.pcall`, and always receives
+/// at least the command name.
 ///
 /// # Errors
-/// The script has exceeded a limit, so its writes must be discarded. Its own errors are replies, and keep its writes.
+/// Fails if the script exceeded a limit, in which case its writes must be discarded. An error that the script
+/// itself raises is returned as `Ok` with an error reply, and its writes are kept.
 pub(crate) fn run(
     script: &Script<'_>,
     deadline: &Deadline,
@@ -50,7 +53,7 @@ pub(crate) fn run(
     })
 }
 
-/// Compiles a script without running it.
+/// Checks that a script compiles, without running it.
 pub(crate) fn check(text: &[u8]) -> Result<(), Reply> {
     with_interpreter(|interpreter| interpreter.compile(text).map(drop))
 }
@@ -71,7 +74,8 @@ fn error_reply(error: mlua::Error) -> Reply {
 struct Interpreter {
     /// The function that `sandbox.lua` returns.
     run_sandboxed: Function,
-    /// Compiled scripts by source text. They are in Lua's heap so that `REUSED_BYTES_MAX` covers them.
+    /// The compiled scripts by source text. The table is on Lua's heap, so that `REUSABLE_HEAP_BYTES_MAX`
+    /// limits its size.
     compiled: Table,
     lua: Lua,
 }
@@ -131,6 +135,7 @@ impl Interpreter {
                 scope.create_function(|lua, parts| to_lua(lua, &commands.borrow_mut().execute(parts)))?;
             self.run_sandboxed.call((function, keys, arguments, call, protected_call))
         });
+        // Check the count here too, because the script may have caught the error with `pcall`.
         if commands.into_inner().count > CALLS_MAX {
             return Err(mlua::Error::runtime(too_many_calls()));
         }
@@ -153,7 +158,7 @@ impl Interpreter {
     fn string_array(&self, items: &[&[u8]]) -> mlua::Result<Table> {
         let array = self.lua.create_table_with_capacity(items.len(), 0)?;
         for item in items {
-            // Strings whose hashes collide take quadratic time.
+            // Check the deadline, because interning strings with colliding hashes takes quadratic time.
             limits::check(&self.lua)?;
             array.raw_push(self.lua.create_string(item)?)?;
         }
@@ -181,7 +186,7 @@ impl Commands<'_> {
         if self.count > CALLS_MAX {
             return reject(&too_many_calls());
         }
-        // The same large string may be passed many times.
+        // Check the total size before copying, because a script can pass the same large string many times.
         let strings = values.iter().filter_map(Value::as_string);
         if strings.map(|text| text.as_bytes().len()).sum::<usize>() > MEMORY_BYTES_MAX {
             return reject(&format!("a command in a script may have at most {MEMORY_BYTES_MAX} bytes"));

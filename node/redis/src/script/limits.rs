@@ -1,7 +1,7 @@
-//! Stops a script that runs too long.
+//! Stops a script that runs for too long.
 //!
-//! Counting instructions is not enough: one instruction can copy megabytes, and a library call is a single instruction.
-//! So the hook and every library loop also check a deadline.
+//! Counting instructions is not enough: one instruction can copy megabytes, and a library call is a single
+//! instruction. The instruction hook and every library loop therefore also check a deadline.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -10,17 +10,19 @@ use std::time::Duration;
 use mlua::{HookTriggers, Lua, VmState};
 use sojourn_base::env::Clock;
 
-/// For all scripts and commands of a transaction together. It must end well before its locks expire.
+/// The time limit for all scripts and commands of one transaction together. It must be well below the TTL of
+/// the transaction's locks.
 pub(crate) const TIME_MAX: Duration = Duration::from_secs(1);
 const INSTRUCTIONS_MAX: u32 = 20_000_000;
-/// Few enough that the most expensive instructions overshoot the deadline by less than a second.
+/// The number of Lua instructions between two limit checks. It is small enough that even the slowest
+/// instructions overshoot the deadline by less than a second.
 const INSTRUCTIONS_PER_CHECK: u32 = 32;
 
-/// When a transaction must stop running.
+/// The time at which a transaction's scripts and commands must stop running.
 #[derive(Clone)]
 pub(crate) struct Deadline {
     pub(crate) clock: Arc<dyn Clock>,
-    /// On the monotonic clock.
+    /// The deadline on the monotonic clock.
     pub(crate) at: Duration,
 }
 
@@ -29,7 +31,7 @@ impl Deadline {
         self.at.saturating_sub(self.clock.monotonic())
     }
 
-    /// The error is the message for the client.
+    /// Fails with an error message for the client if the deadline has passed.
     pub(crate) fn check(&self) -> Result<(), String> {
         if self.time_left().is_zero() {
             return Err(format!("a script or transaction may run for at most {} ms", TIME_MAX.as_millis()));
@@ -38,7 +40,7 @@ impl Deadline {
     }
 }
 
-/// The limits of the script that is running.
+/// The deadline and the remaining instruction budget of the running script.
 struct Limits {
     deadline: Deadline,
     checks_left: Cell<u32>,
@@ -55,6 +57,7 @@ impl Limits {
     }
 }
 
+/// Starts enforcing the instruction limit and `deadline` on `lua`.
 pub(super) fn start(lua: &Lua, deadline: &Deadline) -> mlua::Result<()> {
     let checks_left = Cell::new(INSTRUCTIONS_MAX / INSTRUCTIONS_PER_CHECK);
     lua.set_app_data(Limits { deadline: deadline.clone(), checks_left });
@@ -63,7 +66,7 @@ pub(super) fn start(lua: &Lua, deadline: &Deadline) -> mlua::Result<()> {
             limits.checks_left.update(|left| left.saturating_sub(1));
         }
         if let Err(exceeded) = check(lua) {
-            // The script can catch the error, so every further instruction raises it again.
+            // The script can catch the error with `pcall`, so raise it again on every following instruction.
             let again = exceeded.clone();
             lua.set_hook(HookTriggers::new().every_nth_instruction(1), move |_, _| Err(again.clone()))?;
             return Err(exceeded);
@@ -77,7 +80,7 @@ pub(super) fn check(lua: &Lua) -> mlua::Result<()> {
     lua.app_data_ref::<Limits>().map_or(Ok(()), |limits| limits.check())
 }
 
-/// Fails if the script has exceeded a limit, even if it has caught that error.
+/// Stops enforcing the limits. Fails if the script exceeded a limit, even if the script caught that error.
 pub(super) fn finish(lua: &Lua) -> mlua::Result<()> {
     lua.remove_hook();
     lua.remove_app_data::<Limits>().map_or(Ok(()), |limits| limits.check())

@@ -19,10 +19,12 @@ pub(crate) use interpreter::{Script, check, run};
 pub(crate) use limits::{Deadline, TIME_MAX};
 pub(crate) use slots::{Slot, Slots};
 
-/// The memory limit of a script. It also bounds its reply and every buffer that a library builds outside Lua's heap.
+/// The memory limit of a script, in bytes. It also applies to the script's reply, and to each buffer that a
+/// library builds outside Lua's heap.
 const MEMORY_BYTES_MAX: usize = 32 << 20;
 
-/// Redis identifies scripts by this hash. It has no security role.
+/// Returns the SHA-1 hash of `text` in hexadecimal. Redis uses this hash to identify scripts, and it is not
+/// used for security.
 fn sha1_hex(text: &[u8]) -> String {
     let hash = ring::digest::digest(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY, text);
     hash.as_ref().iter().fold(String::with_capacity(40), |mut hex, byte| {

@@ -1,6 +1,8 @@
-//! PURE. Lua numbers, converted as Redis's C code converts them.
+//! Formats and truncates Lua numbers in the same way as Redis's C code.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
-/// Formats like `printf("%.{digits}g")`.
+/// Formats `number` with `digits` significant digits, like `printf("%.{digits}g")`.
 pub(super) fn format_general(number: f64, digits: usize) -> String {
     if number.is_nan() {
         return if number.is_sign_negative() { "-nan" } else { "nan" }.to_owned();
@@ -21,7 +23,7 @@ fn trim_fraction(decimal: &str) -> &str {
     if decimal.contains('.') { decimal.trim_end_matches('0').trim_end_matches('.') } else { decimal }
 }
 
-/// Drops the fraction. NaN and numbers out of range become `i64::MIN`, as in Redis on x86-64.
+/// Truncates `number` toward zero. NaN and out-of-range numbers become `i64::MIN`, as in Redis on x86-64.
 pub(super) fn truncate(number: f64) -> i64 {
     if number < i64::MAX as f64 { number as i64 } else { i64::MIN }
 }

@@ -1,11 +1,15 @@
-//! PURE. The optional `#!lua flags=…` line of a script.
+//! Parses the optional `#!lua flags=…` line at the start of a script.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use crate::protocol::Reply;
 
-/// These flags concern server states that do not occur here.
+/// The script flags that are accepted and ignored, because they concern Redis server states that do not exist
+/// in Sojourn.
 const IGNORED_FLAGS: [&str; 4] = ["allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-/// Returns the Lua source. It keeps the line break after the shebang, so that line numbers stay correct.
+/// Validates and removes the shebang line, and returns the Lua source. Keeps the line break, so that line
+/// numbers stay correct.
 pub(super) fn strip(text: &[u8]) -> Result<&[u8], Reply> {
     if !text.starts_with(b"#!") {
         return Ok(text);

@@ -1,4 +1,5 @@
-//! Limits how many scripts run concurrently. Each occupies a thread and up to its memory limit.
+//! Limits the number of scripts that run concurrently. Each running script occupies a thread, and can use
+//! memory up to its limit.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,17 +11,18 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use crate::error::{Answer, error};
 
 const PER_NODE: usize = 8;
-/// Fewer than the node has, so that one user's slow scripts do not delay another's.
+/// The number of scripts that one user can run concurrently. It is below `SLOTS_PER_NODE`, so that one user's
+/// slow scripts cannot block other users.
 const PER_USER: usize = 4;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) struct Slots {
     node: Arc<Semaphore>,
-    /// Only configured users can log in, which bounds this map.
+    /// One semaphore per user. The map is bounded because only configured users can log in.
     users: Mutex<BTreeMap<String, Arc<Semaphore>>>,
 }
 
-/// The right to run a script, until it is dropped.
+/// A permit to run one script. Dropping it frees the slot.
 pub(crate) struct Slot {
     _permits: [OwnedSemaphorePermit; 2],
 }
@@ -39,6 +41,8 @@ impl Slots {
 
     pub(crate) async fn acquire(&self, user: &str) -> Answer<Slot> {
         let acquire = async {
+            // Acquire the user's permit first, so that a user at the limit does not occupy node slots while
+            // waiting.
             let of_user = self.of(user).acquire_owned().await.ok()?;
             Some(Slot { _permits: [of_user, self.node.clone().acquire_owned().await.ok()?] })
         };

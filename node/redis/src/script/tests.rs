@@ -8,7 +8,7 @@ use sojourn_base::env::Clock;
 use super::{Deadline, Script, check, run};
 use crate::protocol::{Reply, Version};
 
-/// Advances by a second with each reading.
+/// A clock that advances by one second each time it is read.
 struct Ticking(AtomicU64);
 
 impl Clock for Ticking {
@@ -36,7 +36,7 @@ fn execute(parts: &[&[u8]]) -> Reply {
     }
 }
 
-/// Returns the RESP2 reply on one line.
+/// Runs a script, and returns its RESP2 reply with line breaks replaced by spaces.
 fn eval(text: &str) -> String {
     eval_until(text, &after_checks(u64::MAX))
 }
@@ -199,7 +199,7 @@ fn a_replacement_table_ignores_an_unfinished_later_capture() {
 const PATTERN: &str = r"(a|b|1| |\.|\*|\+|-|\?|\(|\)|\(\)|\(\.-\)|\(a\*\)|\[|\]|\[\^a\]|\[a-c\]|\^|\$|%|%[adlpsuwxzcSW12]|%bab|%f\[a\]|\\000){0,6}";
 
 proptest! {
-    /// The control is the C library of Lua 5.1.
+    /// Compares the pattern functions with the C implementation in Lua 5.1.
     #[test]
     fn patterns_match_as_in_lua(
         text in r"(a|a|b|B|1| |\(|\)|\]|\^|%|-|\\000|\\011|\\200){0,8}",

@@ -1,4 +1,6 @@
-//! PURE. Conversions between replies and Lua values, by the RESP2 rules of Redis.
+//! Converts between replies and Lua values, following the RESP2 rules of Redis.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use bytes::Bytes;
 use mlua::{Lua, Table, Value};
@@ -7,12 +9,12 @@ use super::number::{format_general, truncate};
 use super::{MEMORY_BYTES_MAX, limits};
 use crate::protocol::Reply;
 
-/// Nesting limit of a script's reply. A table may contain itself.
+/// The maximum nesting depth of a script's reply. The limit also stops tables that contain themselves.
 const DEPTH_MAX: usize = 64;
-/// Significant digits that preserve every `f64`.
+/// The number of significant digits that is enough to round-trip any `f64`.
 const EXACT_DIGITS: usize = 17;
 
-/// Converts an argument of `redis.call`. Returns `None` unless it is a string or a number.
+/// Converts an argument of `redis.call` to bytes. Returns `None` unless it is a string or a number.
 pub(super) fn command_argument(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::String(text) => Some(text.as_bytes().to_vec()),
@@ -20,7 +22,8 @@ pub(super) fn command_argument(value: &Value) -> Option<Vec<u8>> {
     }
 }
 
-/// Lua 5.1 has one number type, which mlua splits in two.
+/// Returns the value of a Lua number. Lua 5.1 has one number type, but mlua exposes it as either an integer
+/// or a float.
 pub(super) fn as_number(value: &Value) -> Option<f64> {
     match value {
         Value::Integer(number) => Some(*number as f64),
@@ -51,12 +54,13 @@ pub(super) fn to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
     }
 }
 
-/// Converts a script's result.
+/// Converts a script's return value to a reply.
 pub(super) fn from_lua(lua: &Lua, value: &Value) -> mlua::Result<Reply> {
     ReplyBuilder { lua, bytes_left: MEMORY_BYTES_MAX }.build(value, 0)
 }
 
-/// Tracks the reply's size: a small Lua value can refer to the same string or table many times.
+/// Builds a reply from a Lua value, and limits its size. A small Lua value can produce a huge reply by
+/// referring to the same string or table many times.
 struct ReplyBuilder<'a> {
     lua: &'a Lua,
     bytes_left: usize,

@@ -1,4 +1,4 @@
-//! Reads batches.
+//! Decodes batches of log entries that were received on a link.
 
 use bytes::Bytes;
 use sojourn_model::session::codec::split;
@@ -12,24 +12,25 @@ use super::{
 };
 use crate::varint::{self, Reader};
 
-/// Decodes the batches of one direction of a link, in the order in which they
-/// were sent. After a refusal the link must be closed.
+/// Decodes the batches of one direction of a link, in the order in which they were sent.
+///
+/// After an error, the link must be closed, because the decoder's state may no longer match the encoder's.
 pub struct Decoder {
     context: BatchContext,
     history: History,
 }
 
 impl Decoder {
-    /// For a new link.
+    /// Creates a decoder for a newly opened link.
     #[must_use]
     pub fn new(context: BatchContext) -> Self {
         Self { context, history: History::default() }
     }
 
-    /// Decodes a batch. Never panics; allocates at most the limit's order of bytes.
+    /// Decodes the next batch. Never panics, and allocates memory at most in proportion to `limits`.
     ///
     /// # Errors
-    /// [`BatchError`] if it is beyond `limits` or malformed.
+    /// [`BatchError`] if the batch exceeds `limits`, is malformed, or has an unsupported version.
     pub fn decode(&mut self, bytes: Bytes, limits: BatchLimits) -> Result<DecodedBatch, BatchError> {
         let mut reader = Reader::new(bytes);
         let head = reader.byte()?;
@@ -59,7 +60,7 @@ impl Decoder {
         let mut fragments_bytes = 0;
         for (head, key) in heads.into_iter().zip(keys) {
             let entry = self.entry(reader, &head, key)?;
-            // What a shape adds is not in the body, so it is counted here.
+            // Expanding a shape adds bytes that are not in the body, so the limit is checked again here.
             fragments_bytes += entry.fragment.len() as u64;
             check("bytes", fragments_bytes, limits.raw_bytes_max)?;
             entries.push(entry);
@@ -73,6 +74,7 @@ impl Decoder {
         let counted =
             if sojourn_model::injected_bug!(DecoderMixesOrigins) { self.context.sender } else { origin };
         let seq = self.history.seq(counted, partition).wrapping_add(head.seq_difference);
+        // Sequence numbers start at 1.
         if seq == 0 {
             return Err(BatchError::Malformed);
         }
@@ -101,6 +103,8 @@ impl Decoder {
         Ok(fragment)
     }
 
+    /// Updates the link history for a fragment that was sent in full, exactly as the encoder did. Returns the
+    /// fragment unchanged.
     fn plain(&mut self, fragment: Bytes, seq: u64) -> Bytes {
         if let Some((shape, own)) = split(&fragment, seq) {
             self.history.stamp = own.stamp;
@@ -116,6 +120,7 @@ fn check(what: &'static str, actual: u64, limit: usize) -> Result<(), BatchError
 
 fn decompress(reader: &mut Reader, limits: BatchLimits) -> Result<Bytes, BatchError> {
     let raw_bytes = reader.varint()?;
+    // Check the declared size first, so that a small batch cannot force a large allocation.
     check("bytes", raw_bytes, limits.raw_bytes_max)?;
     let capacity = usize::try_from(raw_bytes).map_err(|_| BatchError::Malformed)?;
     let raw = zstd::bulk::decompress(&reader.rest(), capacity).map_err(|_| BatchError::Malformed)?;
@@ -124,7 +129,7 @@ fn decompress(reader: &mut Reader, limits: BatchLimits) -> Result<Bytes, BatchEr
 
 fn read_table(reader: &mut Reader, origins: &mut Vec<Origin>) -> Result<(), BatchError> {
     let count: usize = reader.number()?;
-    // Each takes two bytes at least, so the count cannot make us allocate more than was sent.
+    // Each origin takes at least two bytes. This check keeps a forged count from causing a large allocation.
     if count > reader.remaining() / 2 {
         return Err(BatchError::Malformed);
     }
@@ -135,13 +140,14 @@ fn read_table(reader: &mut Reader, origins: &mut Vec<Origin>) -> Result<(), Batc
     Ok(())
 }
 
-/// What stands in front of keys and contents.
+/// The header of one entry. All headers of a batch precede its keys and contents.
 struct Head {
     flags: u64,
     origin: Origin,
     seq_difference: u64,
     shape: Option<u64>,
-    /// None: to the end.
+    /// The length in bytes of the fragment, or of its last value if the entry has a shape. `None` for the
+    /// last entry, which extends to the end of the batch.
     length: Option<usize>,
 }
 

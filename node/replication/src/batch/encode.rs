@@ -1,4 +1,4 @@
-//! Writes batches.
+//! Encodes log entries into batches to send on a link.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::{
 };
 use crate::varint;
 
-/// Fastest; higher levels gain little on data this short.
+/// The fastest standard zstd level. Higher levels gain little on inputs as short as a batch.
 const COMPRESSION_LEVEL: i32 = 1;
 
 /// Encodes the batches of one direction of a link, in the order in which they are sent.
@@ -24,20 +24,22 @@ pub struct Encoder {
 }
 
 impl Encoder {
-    /// For a new link.
+    /// Creates an encoder for a newly opened link.
     #[must_use]
     pub fn new(context: BatchContext) -> Self {
         Self { context, history: History::default() }
     }
 
-    /// Encodes entries; compresses when the body has at least `compress_bytes_min`
-    /// bytes and becomes smaller by it.
+    /// Encodes `entries` as one batch. The body is compressed if it has at least `compress_bytes_min` bytes
+    /// and compression makes it smaller.
     #[must_use]
     pub fn encode(&mut self, entries: &[Arc<LogEntry>], relay: bool, compress_bytes_min: usize) -> Vec<u8> {
         let (has_table, body) = self.body(entries);
         let mut head = VERSION << 4;
         head |= if relay { RELAY } else { 0 };
         head |= if has_table { HAS_TABLE } else { 0 };
+        // A compressed batch also carries the uncompressed length, so compression must save more than those
+        // few bytes.
         if body.len() >= compress_bytes_min
             && let Ok(packed) = zstd::bulk::compress(&body, COMPRESSION_LEVEL)
             && packed.len() + 4 < body.len()
@@ -54,6 +56,7 @@ impl Encoder {
         out
     }
 
+    /// Returns whether the body starts with an origin table, and the uncompressed body.
     fn body(&mut self, entries: &[Arc<LogEntry>]) -> (bool, Vec<u8>) {
         let origins = origin_table(entries, self.context.sender);
         let bytes: usize = entries.iter().map(|entry| entry.fragment.len() + 24).sum();
@@ -93,8 +96,8 @@ impl Encoder {
         (has_table, out)
     }
 
-    /// Appends the fragment, or the own part of one whose shape is known. Gives
-    /// the shape's number and what the head says of the length.
+    /// Appends the entry's fragment, or only its per-entry fields if the receiver already knows its shape.
+    /// Returns the shape ID, if one was used, and the length for the entry's header.
     fn content(&mut self, out: &mut Vec<u8>, entry: &LogEntry) -> (Option<u64>, usize) {
         if let Some((shape, own)) = split(&entry.fragment, entry.seq) {
             let before = std::mem::replace(&mut self.history.stamp, own.stamp);
@@ -102,6 +105,8 @@ impl Encoder {
                 own::put(out, &shape, &own, before);
                 return (Some(number), own.values.last().map(Bytes::len).unwrap_or_default());
             }
+            // The decoder derives the same shape from the full fragment below, so the shape needs no message
+            // of its own.
             self.history.learn(shape);
         }
         out.extend_from_slice(&entry.fragment);
@@ -109,7 +114,7 @@ impl Encoder {
     }
 }
 
-/// Numbers the origins by first appearance; the sender is always 0.
+/// Assigns an index to each origin, in order of first appearance. The sender always has index 0.
 fn origin_table(entries: &[Arc<LogEntry>], sender: Origin) -> BTreeMap<Origin, u64> {
     let mut origins = BTreeMap::from([(sender, 0)]);
     for entry in entries {

@@ -1,24 +1,24 @@
-//! What both ends of a link remember of the entries that it carried.
+//! The compression state that both ends of a link derive from the entries sent on it.
 //!
-//! Both sides update it by the same rules from the same entries in the same
-//! order, so it needs no message of its own. It lives and dies with its link:
-//! a batch that cannot be read closes the link.
+//! Both ends apply the same rules to the same entries in the same order, so they stay in sync without extra
+//! messages. The state lasts only as long as the link, and a batch that cannot be decoded closes the link.
 
 use std::collections::BTreeMap;
 
 use sojourn_model::session::codec::Shape;
 use sojourn_model::session::{Origin, Partition};
 
-/// Shapes remembered; the oldest gives way. At most 1 MiB, and a tenth of that with usual names.
+/// The maximum number of cached shapes. The oldest shape is evicted first. A full cache takes at most 1 MiB,
+/// and about a tenth of that with typical attribute names.
 const SHAPES_MAX: usize = 1024;
 
-/// Origins times partitions whose last number is remembered.
+/// The maximum number of (origin, partition) pairs whose last sequence number is cached.
 const SEQS_MAX: usize = 32_768;
 
-/// The memory of one direction of a link.
+/// The compression state of one direction of a link.
 #[derive(Default)]
 pub(super) struct History {
-    /// The last time seen: an HLC.
+    /// The hybrid logical clock timestamp of the last fragment that had a shape.
     pub(super) stamp: u64,
     seqs: BTreeMap<(Origin, Partition), u64>,
     shapes: Vec<Shape>,
@@ -27,15 +27,17 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Takes note of an origin's number; gives the one before, or 0.
+    /// Records the latest sequence number of `origin` in `partition`. Returns the previous one, or 0 if none
+    /// is cached.
     pub(super) fn replace_seq(&mut self, origin: Origin, partition: Partition, seq: u64) -> u64 {
+        // Both ends clear the cache at the same entry, so they keep computing deltas from the same base.
         if self.seqs.len() >= SEQS_MAX && !self.seqs.contains_key(&(origin, partition)) {
             self.seqs.clear();
         }
         self.seqs.insert((origin, partition), seq).unwrap_or_default()
     }
 
-    /// An origin's last number, or 0.
+    /// Returns the last sequence number of `origin` in `partition`, or 0 if none is cached.
     pub(super) fn seq(&self, origin: Origin, partition: Partition) -> u64 {
         self.seqs.get(&(origin, partition)).copied().unwrap_or_default()
     }
@@ -48,7 +50,7 @@ impl History {
         self.shapes.get(usize::try_from(number).ok()?)
     }
 
-    /// Remembers a shape that travelled in full.
+    /// Caches the shape of a fragment that was sent in full. Evicts the oldest shape if the cache is full.
     pub(super) fn learn(&mut self, shape: Shape) {
         if self.numbers.contains_key(&shape) {
             return;

@@ -1,26 +1,26 @@
-//! The encoding of log entries between nodes.
+//! The wire format for batches of log entries that nodes send to each other.
 //!
 //! ```text
-//! batch   = start raw_bytes? body         body is a zstd frame if start says so
+//! batch   = start raw_bytes? body         body is a zstd frame if the compressed flag is set
 //! start   = 1 byte: version (high 4 bits), relay, compressed, has_table
-//! body    = table? head* key* content*
+//! body    = table? header* key* content*
 //! table   = count (replica incarnation)*  origins 1..; origin 0 is the sender
-//! head    = flags seq shape? length?      one an entry
+//! header  = flags seq shape? length?      one per entry
 //! flags   = varint: origin << 4 | shaped << 3 | same_key << 2 | last << 1 | ack
-//! content = fragment | own
+//! content = fragment | fields
 //! ```
 //!
-//! All numbers are varints. `seq` is the difference to the link's previous
-//! entry of the same origin and partition (zigzag), or to 0 for the first
-//! one; the partition follows from the key. `same_key` has no key and repeats
-//! the one before. `length` is that of the fragment, or of the own part's last
-//! value; the `last` entry has none and runs to the end. The heads stand
-//! together because they are alike: compression makes almost nothing of them.
+//! All numbers are varints. `seq` is the zigzag-encoded difference from the link's previous entry with the
+//! same origin and partition, or from 0 for the first such entry. The partition is derived from the key. An
+//! entry with `same_key` omits its key and reuses the previous one. `length` is the length of the fragment,
+//! or of the last value in `fields`. The `last` entry has no length and extends to the end of the body.
+//! Headers are stored together because they are similar, and so compress well.
 //!
-//! A fragment's shape travels once a link, in full: both ends remember it
-//! (`history`). Later fragments of that shape are the shape's number and their
-//! own part (`own`): a change of one short field by the link's own sender is
-//! its value, its key and about ten bytes.
+//! A fragment's *shape* is the structure that it shares with other fragments, such as its namespace and
+//! attribute names. The first fragment of each shape is sent in full, and both ends of the link cache the
+//! shape (`history`). Later fragments of that shape consist of a shape ID and the per-entry fields
+//! (`entry_fields`). When the sender changes one short attribute, the entry then costs only its value, its
+//! key and about ten bytes.
 
 use sojourn_model::session::Origin;
 use sojourn_storage::engine::LogEntry;
@@ -35,6 +35,7 @@ mod own;
 pub use decode::Decoder;
 pub use encode::Encoder;
 
+/// The version of the batch format, stored in the high four bits of the first byte.
 const VERSION: u8 = 1;
 const RELAY: u8 = 1;
 const COMPRESSED: u8 = 2;
@@ -46,41 +47,41 @@ const SAME_KEY: u64 = 4;
 const SHAPED: u64 = 8;
 const ORIGIN_SHIFT: u32 = 4;
 
-/// What both sides of a link know beforehand.
+/// The parameters that both ends of a link know in advance, and that batches therefore omit.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchContext {
-    /// The sending node's current start.
+    /// The sending node's replica ID and current incarnation.
     pub sender: Origin,
-    /// The cluster's number of partitions.
+    /// The number of partitions in the cluster.
     pub partition_count: u32,
 }
 
-/// What a receiver accepts.
+/// The size limits that a receiver enforces on each batch.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchLimits {
-    /// Bytes of one batch after decompression.
+    /// The maximum size of a batch after decompression, in bytes.
     pub raw_bytes_max: usize,
-    /// Entries of one batch.
+    /// The maximum number of entries in a batch.
     pub entries_max: usize,
 }
 
-/// Why a batch was refused. Nothing of it is used.
+/// The reason why a batch was rejected. No entry of a rejected batch is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// A newer node's encoding.
+    /// The batch has a format version that this node does not support.
     #[error("the batch has version {0}, but this node supports version {VERSION}")]
     Version(u8),
-    /// It ends too early or a number does not fit.
+    /// The batch is truncated, or contains an invalid value.
     #[error("the batch is malformed")]
     Malformed,
-    /// It is bigger than the receiver accepts.
+    /// The batch exceeds one of the receiver's size limits.
     #[error("the batch has {actual} {what}, but the limit is {limit}")]
     TooBig {
-        /// Bytes or entries.
+        /// The unit of the exceeded limit: `"bytes"` or `"entries"`.
         what: &'static str,
-        /// As received.
+        /// The size that exceeded the limit.
         actual: u64,
-        /// The limit.
+        /// The largest size that the receiver accepts.
         limit: usize,
     },
 }
@@ -91,12 +92,12 @@ impl From<ReadError> for BatchError {
     }
 }
 
-/// A decoded batch.
+/// The contents of a received batch, after decoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DecodedBatch {
-    /// The receiver passes the entries on to the other replicas of its region.
+    /// Whether the receiver must forward the entries to the other replicas in its region.
     pub relay: bool,
-    /// In the order sent.
+    /// The log entries, in the order in which they were sent.
     pub entries: Vec<LogEntry>,
 }
 

@@ -1,26 +1,29 @@
-//! The encoding of a fragment's own part.
+//! Encodes a fragment's per-entry fields: the timestamps, sequence numbers and values that are not part of
+//! its shape.
 //!
 //! ```text
-//! own   = stamp age last_seen? seen* value*
-//! stamp = difference << 1                       of the whole HLC, if it is small
-//!       | (zigzag(ms) << 1 | has_counter) << 1 | 1, counter?
-//! age   = ms << 1 | has_counter, counter?       back from the stamp to the creation
+//! fields = stamp age last_seen? seen* value*
+//! stamp  = difference << 1                      between the whole HLC values, if it is small
+//!        | (zigzag(ms) << 1 | has_counter) << 1 | 1, counter?
+//! age    = ms << 1 | has_counter, counter?      time from the session's creation to the stamp
 //! ```
 //!
-//! `stamp` is relative to the one before on the link, `last_seen` to the stamp
-//! (zigzag). Values have their length in front, but for the last, whose length is in the entry's head.
+//! `stamp` is relative to the previous timestamp on the link. `last_seen` is relative to `stamp`, and
+//! zigzag-encoded. Each value is prefixed with its length, except for the last value, whose length is in the
+//! entry's header.
 
 use sojourn_model::session::codec::{Own, Shape};
 
 use crate::varint::{self, ReadError, Reader};
 
-/// The 48 bits of milliseconds in a stamp.
+/// The mask for the 48 bits of wall-clock milliseconds in a timestamp.
 const WALL_MASK: u64 = (1 << 48) - 1;
 
-/// Differences of stamps within about a millisecond, which would take more bytes in parts.
+/// The largest difference between two timestamps that is encoded as a single number. Encoding milliseconds
+/// and counter separately would take more bytes for timestamps this close.
 const DIFFERENCE_MAX: u64 = 0x3fff;
 
-/// Appends the own part of a fragment that comes after `before`.
+/// Appends a fragment's per-entry fields. `previous_hlc` is the previous timestamp on the link.
 pub(super) fn put(out: &mut Vec<u8>, shape: &Shape, own: &Own, before: u64) {
     put_stamp(out, own.stamp, before);
     let age_ms = (own.stamp >> 16).wrapping_sub(own.created >> 16) & WALL_MASK;
@@ -37,7 +40,8 @@ pub(super) fn put(out: &mut Vec<u8>, shape: &Shape, own: &Own, before: u64) {
     }
 }
 
-/// The inverse of [`put`]. The last value has `length` bytes, or the rest.
+/// Reads the fields that [`write_fields`] wrote. The last value has `length` bytes, or extends to the end of
+/// the input if `length` is `None`.
 pub(super) fn read(
     reader: &mut Reader,
     shape: &Shape,
@@ -70,6 +74,7 @@ fn put_stamp(out: &mut Vec<u8>, stamp: u64, before: u64) {
     if difference <= DIFFERENCE_MAX {
         return varint::put(out, difference << 1);
     }
+    // The delta is signed, because entries from different origins are not in timestamp order.
     let after_ms = varint::zigzag((stamp >> 16) as i64 - (before >> 16) as i64);
     put_with_counter(out, after_ms << 2 | 1, 1, stamp & 0xffff);
 }
@@ -83,7 +88,8 @@ fn read_stamp(reader: &mut Reader, before: u64) -> Result<u64, ReadError> {
     Ok(wall_ms << 16 | counter(reader, head & 2 != 0)?)
 }
 
-/// A number with a free bit for whether a counter follows.
+/// Appends `number`, followed by `counter` unless it is zero. Bit `bit` of `number` must be clear: it is used
+/// to signal that a counter follows.
 fn put_with_counter(out: &mut Vec<u8>, number: u64, bit: u32, counter: u64) {
     varint::put(out, number | u64::from(counter != 0) << bit);
     if counter != 0 {

@@ -48,7 +48,7 @@ fn any_entry() -> impl Strategy<Value = Arc<LogEntry>> {
     )
 }
 
-/// A change of attributes, a use, or both.
+/// A generated write that changes attributes, touches the session, or both.
 #[derive(Clone, Debug)]
 struct Write {
     created: u64,
@@ -202,7 +202,7 @@ fn a_shape_travels_once_a_link() {
         bytes.len()
     };
     assert!(send(change(1, 1, "cart", &[7; 20])) > 60);
-    // head, flags, seq, key, shape, stamp, age, value
+    // First byte, flags, sequence delta, key, shape ID, timestamp, age and value.
     assert_eq!(send(change(2, 1, "cart", &[8; 20])), 1 + 1 + 1 + 16 + 1 + 2 + 2 + 20);
     assert_eq!(send(change(3, 1, "cart", &[9; 50])), 1 + 1 + 1 + 16 + 1 + 2 + 2 + 50);
     assert!(send(change(4, 1, "bill", &[7; 20])) > 60, "another name is another shape");

@@ -1,7 +1,9 @@
-//! Throttles local writes while a neighbor's backlog is large, so that a burst cannot leave the region's replicas behind.
+//! Throttles local writes while a neighbor has a large backlog, so that a burst of writes cannot leave the
+//! region's replicas behind.
 //!
-//! Only a neighbor that keeps up counts. One that is frozen, very slow or catching up from the log is left behind, and
-//! stops serving by itself (`currency`). Other regions never throttle a writer.
+//! Only a neighbor that is keeping up can throttle writers. A neighbor that is frozen, very slow or catching
+//! up from the log is left behind, and stops serving on its own (`readiness`). Peers in other regions never
+//! throttle writers.
 
 use std::time::Duration;
 
@@ -20,10 +22,14 @@ impl Core {
     }
 }
 
+/// Returns until when the link's backlog throttles local writes. Returns `None` if the backlog is small, or
+/// if the peer is catching up from the log.
 fn throttle_until(link: &Link, backlog_bytes_max: usize) -> Option<Duration> {
     if link.in_flight_bytes + link.waiting.bytes() <= backlog_bytes_max || !link.catch_up.is_empty() {
         return None;
     }
     let oldest = link.in_flight.front().or(link.waiting.front())?.since;
+    // Each acknowledgment extends the throttling by one lease, so a frozen neighbor soon stops blocking
+    // writers. The `LAG_MAX` cap does the same for a neighbor that is very slow.
     Some((oldest.max(link.acknowledged_at) + LEASE).min(oldest + LAG_MAX))
 }

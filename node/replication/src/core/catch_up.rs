@@ -1,4 +1,4 @@
-//! Feeds a peer from the log, one bounded page at a time.
+//! Catch-up: sends a peer the entries that it missed, by reading the log one bounded page at a time.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use super::link::{Outbound, Range, cost_bytes};
 use super::{Context, Core, Effect, Message};
 
 impl Core {
-    /// Requests the next page if the window has room. At most one read per peer is in flight.
+    /// Requests the next log page for `peer` if the flow-control window has room. At most one read per peer
+    /// is in flight.
     pub(super) fn read_log(&mut self, peer: ReplicaId, context: &mut Context<'_>) {
         let config = &self.config;
         let Some(link) = self.peers.get_mut(&peer).and_then(|peer| peer.link.as_mut()) else { return };
@@ -19,12 +20,13 @@ impl Core {
             return;
         }
         let room = config.in_flight_bytes_max.saturating_sub(link.in_flight_bytes);
-        // Small pages would cost more reads than they are worth: wait for acknowledgments.
+        // Wait for acknowledgments until a full page fits, because small pages would need too many log reads.
         let bytes_max = config.batch_bytes_max.min(config.in_flight_bytes_max / 2);
         let is_full = link.buffered_bytes() + bytes_max > config.buffer_bytes_max;
         if link.reading_bytes.is_some() || room < bytes_max || is_full {
             return;
         }
+        // Reserve buffer space now, so that the page still fits when the read completes.
         link.reading_bytes = Some(bytes_max);
         let range = |(&(partition, origin), range): (&(Partition, Origin), &Range)| LogRange {
             partition,
@@ -36,7 +38,7 @@ impl Core {
         context.effects.push(Effect::ReadLog { peer, link: link.id, ranges, bytes_max });
     }
 
-    /// Sends a page that the log has returned.
+    /// Sends a page that was read from the log to the peer, and advances the peer's catch-up ranges.
     pub(super) fn log_read(&mut self, to: ReplicaId, id: u64, page: LogPage, context: &mut Context<'_>) {
         if self.link(to, id).and_then(|link| link.reading_bytes.take()).is_none() {
             return;
@@ -50,7 +52,8 @@ impl Core {
                 link.catch_up.remove(&key);
             }
         }
-        // Under constant writes some range is always open, so a lagging peer would otherwise never be pushed to again.
+        // A partial page means that the peer has nearly caught up, so pushing resumes. Waiting for all ranges
+        // to close would not work: under constant writes, some range is always open.
         if !page.is_full {
             link.lagging_since = None;
         }
@@ -88,7 +91,8 @@ impl Core {
         }
     }
 
-    /// Notes that what a peer lacks of an origin must be read from the log.
+    /// Schedules the entries `after + 1..=until` of one partition and origin to be sent to `peer` from the
+    /// log.
     pub(super) fn feed_range(
         &mut self,
         peer: ReplicaId,
@@ -99,11 +103,14 @@ impl Core {
     ) {
         let relay = self.relays_for_region(peer, key.0);
         let Some(link) = self.peers.get_mut(&peer).and_then(|peer| peer.link.as_mut()) else { return };
+        // An existing range keeps its start, so that entries in flight are not sent twice. A later gossip
+        // round finds any earlier entries that are still missing.
         let range = link.catch_up.entry(key).or_insert(Range { after, until, relay, since });
         range.until = range.until.max(until);
     }
 
-    /// The peer is in another region and not its only replica of the partition.
+    /// Returns whether `peer` must relay the partition's entries: it is in another region, and that region
+    /// has further replicas.
     fn relays_for_region(&self, peer: ReplicaId, partition: Partition) -> bool {
         let Some(region) = self.topology.region_of(peer) else { return false };
         let replicas = self.topology.replicas(partition).and_then(|regions| regions.get(region));

@@ -1,8 +1,10 @@
-//! PURE. Whether a node has found the other nodes of its region again.
+//! Tracks whether this node is connected to a majority of its region.
 //!
-//! A node that starts waits for most of them before it takes calls: they hold what was written
-//! while it was away. It does not wait for longer than they take to dial, since it may be the
-//! last one; and a node that has found them once serves on when it loses them.
+//! A starting node waits for that majority before it serves requests, because its neighbors have the writes
+//! that it missed. It waits only as long as they need to connect, because it may be the last running node. A
+//! node that has reached a majority once keeps serving if it later loses the majority.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::time::Duration;
 
@@ -10,21 +12,24 @@ use sojourn_model::session::ReplicaId;
 
 use super::Core;
 
-/// How a node stands to the other nodes of its region.
+/// The state of this node's connections to the other nodes in its region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Company {
-    /// It has started a moment ago and is linked to too few of them yet.
+    /// Whether this node has just started, and is still waiting to connect to a majority of its region.
     pub is_awaited: bool,
-    /// Those that it is not linked to, if with them most of the region is missing.
+    /// The neighbors that this node is not connected to. Empty while it is connected to a majority of its
+    /// region.
     pub missing: Vec<ReplicaId>,
 }
 
 impl Core {
-    /// How this node stands to the others of its region now.
+    /// Returns the current state of this node's connections within its region, and records whether it has
+    /// reached a majority.
     pub fn company(&mut self, now: Duration) -> Company {
         let is_near = |replica: ReplicaId| self.topology.region_of(replica) == Some(self.topology.region());
         let neighbours = self.peers.iter().filter(|(id, peer)| is_near(**id) && !peer.shared.is_empty());
         let (linked, missing): (Vec<_>, Vec<_>) = neighbours.partition(|(_, peer)| peer.link.is_some());
+        // This node counts toward both the majority and the total.
         let has_most = 2 * (linked.len() + 1) > linked.len() + missing.len() + 1;
         self.had_company |= has_most;
         let missing = missing.into_iter().map(|(id, _)| *id).filter(|_| !has_most).collect();

@@ -1,9 +1,9 @@
-//! Confirming entries to the nodes that made them.
+//! Confirms synced entries to the nodes that wrote them.
 //!
-//! An entry may come by a relay or by gossip while there is no link to its
-//! origin, and a link may break with confirmations under way. Whoever waits there
-//! waits for a confirmation and nothing else, so the newest ones are kept and told
-//! again whenever a link to the origin is opened; hearing one twice does no harm.
+//! An entry can arrive through a relay or gossip while there is no link to its origin, and a link can break
+//! while confirmations are in flight. A write at the origin waits for nothing but the confirmation. This node
+//! therefore keeps its most recent confirmations, and resends them whenever a link to the origin opens.
+//! Duplicate confirmations are harmless.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,10 +11,11 @@ use sojourn_model::session::{Dot, Origin, Partition};
 
 use super::{Applied, Context, Core, Message};
 
-/// Confirmations kept for one origin: more than are waited for at a time, at ten bytes each.
+/// The maximum number of confirmations that are kept per origin for resending, at ten bytes each. This is
+/// more than the number of writes that wait at any one time.
 const KEPT_MAX: usize = 1_024;
 
-/// What was confirmed to one start of a node, newest last.
+/// The most recent confirmations for one incarnation of a peer, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Confirmations {
     incarnation: u32,
@@ -24,7 +25,7 @@ pub(super) struct Confirmations {
 impl Confirmations {
     fn keep(&mut self, incarnation: u32, dots: &[(Partition, u64)]) {
         if incarnation != self.incarnation {
-            // Nobody waits any longer for what another start has written.
+            // Writes of an earlier incarnation are no longer waiting for confirmations.
             *self = Self { incarnation, dots: VecDeque::new() };
         }
         self.dots.extend(dots);
@@ -32,7 +33,7 @@ impl Confirmations {
         self.dots.drain(..surplus);
     }
 
-    /// What to tell a start of the node again on a new link.
+    /// Returns the confirmations to resend on a new link to `origin`, if there are any for its incarnation.
     pub(super) fn again(&self, origin: Origin) -> Option<Applied> {
         let is_due = origin.incarnation == self.incarnation && !self.dots.is_empty();
         is_due.then(|| Applied { incarnation: self.incarnation, dots: self.dots.iter().copied().collect() })
@@ -40,7 +41,7 @@ impl Confirmations {
 }
 
 impl Core {
-    /// Tells the origins of synced entries that asked for it.
+    /// Sends confirmations for the `synced` entries to their origins, and records them for resending.
     pub(super) fn confirm_to_origins(&mut self, synced: Vec<(Partition, Dot)>, context: &mut Context<'_>) {
         let mut by_origin: BTreeMap<Origin, Vec<(Partition, u64)>> = BTreeMap::new();
         for (partition, dot) in synced {

@@ -1,4 +1,4 @@
-//! What the core is told and what it wants done.
+//! The replication core's inputs (events), outputs (effects) and peer-to-peer messages.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,302 +9,308 @@ use sojourn_storage::engine::{ClockVerdict, DiskMark, Gap, LogEntry, LogPage, Lo
 use super::{LeaseGrant, LeaseRequest, PartitionDigests, PartitionFloors, Topology};
 use crate::vectors::PartitionVectors;
 
-/// Something that happened.
+/// An input to the replication core.
 #[derive(Debug)]
 pub enum Event {
     /// The membership or the layout changed.
     Topology(Topology),
-    /// A link is open; both sides have said who they are. Replaces an older link.
+    /// A link has opened and completed its handshake. It replaces any older link to the same peer.
     Connected {
-        /// The peer and which of its starts.
+        /// The peer's replica ID and current incarnation.
         peer: Origin,
-        /// Tells this link from earlier ones of the same peer.
+        /// The ID that distinguishes this link from earlier links to the same peer.
         link: u64,
     },
-    /// A link is closed.
+    /// A link to a peer has closed.
     Disconnected {
-        /// The peer.
+        /// The peer at the other end of the link.
         peer: ReplicaId,
-        /// Which link.
+        /// The ID of the closed link.
         link: u64,
     },
-    /// This node wrote.
+    /// This node has committed these local writes.
     Committed(Vec<Arc<LogEntry>>),
-    /// The feed of this node's writes was too far behind and skipped some.
+    /// The stream of local writes overflowed, so some writes were never reported to the core.
     CommitsSkipped,
-    /// A batch went through the engine.
+    /// The engine has processed a batch of entries from a peer.
     EntriesApplied {
-        /// Who sent it.
+        /// The peer that sent the batch.
         from: ReplicaId,
-        /// On which link.
+        /// The ID of the link on which the batch arrived.
         link: u64,
-        /// How many entries it had.
+        /// The number of entries in the batch.
         taken: u64,
-        /// Those that are new and to be passed on within this region.
+        /// The new entries that this node must forward within its region, as their relay.
         pass_on: Vec<Arc<LogEntry>>,
     },
-    /// Entries that asked for confirmation survive a power loss here.
+    /// These entries, which requested a confirmation, are now synced to this node's disk.
     EntriesSynced(Vec<(Partition, Dot)>),
-    /// A message other than entries.
+    /// A control message has arrived from a peer.
     Received {
-        /// Who sent it.
+        /// The peer that sent the message.
         from: ReplicaId,
-        /// On which link.
+        /// The ID of the link on which the message arrived.
         link: u64,
-        /// The message.
+        /// The decoded control message.
         message: Message,
     },
-    /// The answer to [`Effect::ReadLog`].
+    /// The log read that [`Effect::ReadLog`] requested has completed.
     LogRead {
-        /// For whom it was read.
+        /// The peer that the entries were read for.
         peer: ReplicaId,
-        /// For which link.
+        /// The ID of the link that the entries were read for.
         link: u64,
-        /// What was read.
+        /// The entries that were read, and the position reached in each range.
         page: LogPage,
     },
-    /// The end of what [`Effect::StartTransfer`] began.
+    /// The transfer that [`Effect::StartTransfer`] requested has finished or failed.
     TransferEnded {
-        /// The partition.
+        /// The partition that was being transferred.
         partition: Partition,
-        /// The entries that came with it, once everything was received, merged and
-        /// synced; none if it ended early.
+        /// The writes that the transfer delivered, all of them merged and synced. `None` if the transfer
+        /// ended early.
         brought: Option<Vec<(Partition, Dot)>>,
     },
-    /// The end of what [`Effect::CompareRecords`] began.
+    /// The comparison that [`Effect::CompareRecords`] requested has finished, with one result per partition.
     RecordsCompared(Vec<(Partition, Contained)>),
-    /// What a peer's release supports. Precedes [`Self::Connected`].
+    /// Reports which features a peer's software version supports. Precedes [`Self::Connected`].
     Release {
-        /// The peer.
+        /// The peer that is connecting.
         peer: ReplicaId,
-        /// It knows no leases.
+        /// Whether the peer runs an older version that does not support leases.
         is_outdated: bool,
-        /// It retires origins and reconciles records.
+        /// Whether the peer can retire origins and reconcile records.
         supports_recovery: bool,
     },
-    /// Whether this node can open connections to a peer. A link that the peer has dialed does not prove it.
+    /// Reports whether this node can open connections to a peer. An open link does not prove this if the peer
+    /// dialed it.
     Dialable {
-        /// The peer.
+        /// The peer that this node tries to dial.
         peer: ReplicaId,
-        /// The link during which this was found.
+        /// The ID of the link that was open during the check.
         link: u64,
-        /// False until a connection has worked.
+        /// Whether an outgoing connection to the peer has succeeded.
         is_dialable: bool,
     },
-    /// Whether this node serves requests, and so may own partitions.
+    /// Reports whether this node is serving requests. Only a serving node may own partitions.
     Serving(bool),
-    /// Somebody reads or writes Redis keys here.
+    /// A client is reading or writing Redis keys on this node, so the node needs leases.
     LeasesWanted,
-    /// [`super::Core::wake_at`] is due.
+    /// The timer set for [`super::Core::wake_at`] has fired.
     Tick,
 }
 
-/// Whether a replica holds all of a partition that this node does.
+/// The result of checking whether a replica has all of this node's records of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contained {
-    /// Every record is in the replica's.
+    /// The replica has every record that this node has.
     Whole,
-    /// This replica lacks something.
+    /// The given replica lacks some of this node's data.
     Not(ReplicaId),
-    /// It could not be asked.
+    /// No replica could be queried.
     Unknown,
 }
 
-/// A message on a link other than entries.
+/// A control message between two nodes: anything on a link other than a batch of entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// How many entries were taken from this link so far.
+    /// A cumulative acknowledgment of the entries received on this link.
     BatchAck {
-        /// Counted since the link was opened.
+        /// The number of entries received since the link was opened.
         entries: u64,
     },
-    /// These entries of the receiver are applied and synced here.
+    /// Confirms that the sender has applied and synced these writes of the receiver.
     Applied(Applied),
-    /// What is equal where both hold the same.
+    /// Starts a gossip exchange with hashes of the sender's version vectors and digests.
     Hashes(Hashes),
-    /// The digests of the shared partitions, of which the vectors agree; none if all are equal.
+    /// The sender's digests of the shared partitions, sent when the version vectors are equal. Empty if all
+    /// digests are equal too.
     Digests(PartitionDigests),
-    /// The vectors of the shared partitions.
+    /// The sender's version vectors, from which the receiver determines what the sender lacks.
     Vectors {
-        /// By partition.
+        /// One version vector per partition.
         vectors: PartitionVectors,
-        /// The receiver answers with its own.
+        /// Whether the receiver must reply with its own version vectors.
         reply_wanted: bool,
     },
-    /// The log does not reach back to what the receiver lacks of these partitions.
+    /// The sender's log no longer has the entries that the receiver lacks in these partitions, so the
+    /// receiver must request a transfer.
     LogTruncated(Vec<Partition>),
-    /// The newest layout that the sender knows of. All that it sent before, it sent
-    /// without knowing that layout.
+    /// The newest layout version that the sender knows. All earlier messages on the link were sent without
+    /// knowledge of that layout.
     LayoutVersion(u64),
-    /// Asks what the receiver holds of partitions, once it knows this layout.
+    /// Requests the receiver's sync points for some partitions. The receiver responds only if it knows the
+    /// layout.
     SyncRequest {
-        /// The layout that the sender wants to sync.
+        /// The version of the layout that the sender is syncing for.
         layout_version: u64,
-        /// Ascending.
+        /// The partitions to sync, in ascending order.
         partitions: Vec<Partition>,
     },
-    /// Whoever holds all of this has synced from the sender.
+    /// The response to a sync request. A node that has all of these entries is in sync with the sender.
     SyncPoint {
-        /// As in the request.
+        /// The layout version from the request.
         layout_version: u64,
-        /// All that the sender holds, entries beyond a hole included.
+        /// The sender's highest sequence numbers in each partition, including entries beyond a gap.
         vectors: PartitionVectors,
     },
-    /// Asks of which gaps of the sender the receiver holds something.
+    /// Asks whether the receiver has any of the entries in these gaps of the sender's log.
     GapsAsked(Vec<Gap>),
-    /// Those asked about of which the sender holds nothing either.
+    /// The response to a gap query: the gaps for which the sender has no entries either.
     GapsShared(Vec<Gap>),
-    /// The highest entries that the sender holds of shared partitions, as far as they
-    /// have changed since the last time on this link; a heartbeat follows.
+    /// The sender's highest sequence numbers in the shared partitions. Includes only those that changed since
+    /// the last report on this link. A heartbeat follows this message.
     Seen(PartitionVectors),
-    /// Liveness and round trip.
+    /// A periodic message that shows liveness, and measures round-trip time and clock skew.
     Heartbeat(Beat),
-    /// Asks a node of the same region for a lease.
+    /// Requests a lease from a neighbor.
     LeaseRequest(LeaseRequest),
-    /// The response to it.
+    /// The response to a lease request.
     LeaseGrant(LeaseGrant),
-    /// Asks whether origins may be retired.
+    /// Proposes to retire old origins, and asks the receiver to vote.
     RetireProposal {
-        /// Repeated in the vote.
+        /// The number of this voting round, which the vote echoes.
         round: u64,
-        /// All retired origins of these partitions, including the proposed ones.
+        /// All retired origins of each partition, including the newly proposed ones.
         floors: PartitionFloors,
     },
-    /// The response to it.
+    /// The response to a retirement proposal.
     RetireVote {
-        /// From the proposal.
+        /// The round number from the proposal.
         round: u64,
-        /// The partitions in which the sender has other entries.
+        /// The partitions in which the sender's entries do not match the proposal.
         rejected: Vec<Partition>,
     },
-    /// The sender has retired these origins.
+    /// Announces that the sender has retired these origins.
     Retired(PartitionFloors),
-    /// How far the receiver's disk had come before its current start.
+    /// The disk position that the receiver had reached before its last restart, as the sender remembers it.
     Remembered(DiskMark),
 }
 
-/// What is equal where two nodes hold the same.
+/// Hashes that let two nodes check cheaply whether their shared partitions are identical.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hashes {
-    /// Over the vectors of the shared partitions.
+    /// A hash of the version vectors of the shared partitions.
     pub vectors: u128,
-    /// Over the digests of their records.
+    /// A hash of the record digests of the shared partitions.
     pub digests: u128,
-    /// The receiver answers also if both are equal: they were not before.
+    /// Whether the digests differed at the last comparison. If so, the receiver replies even if both hashes
+    /// now match.
     pub differed: bool,
 }
 
-/// Confirms single entries to the replica that made them.
+/// Confirms individual synced entries to the node that wrote them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// Which start of the receiver made them.
+    /// The incarnation of the receiver that wrote the entries.
     pub incarnation: u32,
-    /// Partition and sequence number.
+    /// The partition and sequence number of each confirmed entry.
     pub dots: Vec<(Partition, u64)>,
 }
 
-/// A heartbeat; what is in microseconds is monotonic.
+/// The payload of a heartbeat message. Fields in microseconds come from monotonic clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Beat {
-    /// The sender's monotonic clock.
+    /// The send time on the sender's monotonic clock, in microseconds.
     pub sent_us: u64,
-    /// The last `sent_us` the sender received; 0: none.
+    /// The `sent_us` of the last heartbeat that the sender received, or 0 if it has received none.
     pub echo_us: u64,
-    /// How long the sender held that.
+    /// The time between receiving the echoed heartbeat and sending this one, in microseconds.
     pub held_us: u64,
-    /// The sender's wall clock, in milliseconds since the Unix epoch; 0: not told.
+    /// The sender's wall clock in milliseconds since the Unix epoch, or 0 if not reported.
     pub wall_ms: u64,
-    /// All log blocks of the sender below this one are synced; 0: not told.
+    /// The sender's log sync position: all blocks with a lower number are synced. 0 if not reported.
     pub synced_block: u64,
 }
 
-/// Why a link is closed by this side.
+/// The reason why this node closes a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloseReason {
-    /// Nothing was heard for too long.
+    /// No message arrived within the heartbeat timeout.
     Silent,
-    /// This process was paused, so the link holds outdated messages.
+    /// This process was paused, so the messages queued on the link are stale.
     Paused,
     /// The peer is no longer part of the cluster.
     Removed,
-    /// It confirmed what was never sent.
+    /// The peer violated the protocol by acknowledging entries that were never sent.
     Protocol,
 }
 
-/// Something to be done.
+/// An action that the replication core asks its caller to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Send entries on the peer's link.
+    /// Send a batch of log entries to a peer.
     SendEntries {
-        /// The peer.
+        /// The peer that receives the entries.
         to: ReplicaId,
-        /// In this order.
+        /// The entries, in the order in which to send them.
         entries: Vec<Arc<LogEntry>>,
-        /// It passes them on within its region.
+        /// Whether the peer must forward the entries within its region.
         relay: bool,
     },
-    /// Send a message on the peer's link.
+    /// Send a control message to a peer.
     Send {
-        /// The peer.
+        /// The peer that receives the message.
         to: ReplicaId,
-        /// The message.
+        /// The control message to send.
         message: Message,
     },
-    /// Read one page of some ranges from the log and report [`Event::LogRead`].
+    /// Read one page of entries from the log for a lagging peer, then report [`Event::LogRead`].
     ReadLog {
-        /// For whom.
+        /// The peer that is catching up.
         peer: ReplicaId,
-        /// For which link.
+        /// The ID of the link on which the entries will be sent.
         link: u64,
-        /// All that the peer still lacks.
+        /// All ranges of entries that the peer still lacks.
         ranges: Vec<LogRange>,
-        /// About how many bytes of fragments at most.
+        /// The approximate limit on the total size of the page's fragments, in bytes.
         bytes_max: usize,
     },
-    /// Ask a peer for all records of a partition, then report [`Event::TransferEnded`].
+    /// Request a partition's records from a peer, then report [`Event::TransferEnded`].
     StartTransfer {
-        /// The peer.
+        /// The peer to copy the records from.
         from: ReplicaId,
-        /// The partition.
+        /// The partition to transfer.
         partition: Partition,
     },
-    /// This node holds all entries that it needs for a layout. Complete the partial
-    /// records, make all of it last, then tell the membership. Comes again until
-    /// the membership says so.
+    /// This node has all entries that it needs for a layout. Fetch the rest of any partial records, make the
+    /// data durable, and then notify the membership. The effect repeats until the membership records the
+    /// sync.
     Synced {
-        /// The layout.
+        /// The version of the layout that this node has synced for.
         layout_version: u64,
         /// The partitions that were synced.
         partitions: Vec<Partition>,
     },
-    /// Compare the records of partitions that are no longer this node's with those of a
-    /// replica, then report [`Event::RecordsCompared`].
+    /// Check that a replica has all of this node's records of these handed-over partitions, then report
+    /// [`Event::RecordsCompared`].
     CompareRecords(Vec<Partition>),
-    /// Forget partitions, at once: from here on this node holds nothing of them.
+    /// Drop these partitions immediately. From then on, this node stores none of their data.
     Release(Vec<Partition>),
-    /// Drop origins from the version vectors.
+    /// Remove these retired origins from the version vectors.
     Retire(PartitionFloors),
-    /// Tell the engine what a peer remembers of this node's disk.
+    /// Pass the disk position that a peer remembers for this node to the engine, which checks for a restored
+    /// snapshot.
     CompareDisk(DiskMark),
-    /// Go on without entries that no node holds any more.
+    /// Skip a gap whose entries no node has anymore.
     PassOver(Gap),
-    /// Tell the engine until when its state may be served.
+    /// Set the deadline until which the engine may serve its local data.
     Current {
-        /// On the monotonic clock; see [`super::Core::current_until`].
+        /// The deadline on the monotonic clock, from [`super::Core::serving_deadline`].
         until: Duration,
     },
-    /// Make local writes wait for the region's replicas.
+    /// Block local writes while the region's replicas catch up.
     Throttle {
-        /// On the monotonic clock. Zero releases them.
+        /// The monotonic time until which writes are blocked. Zero unblocks them.
         until: Duration,
     },
-    /// Tell the engine what the peers' clocks say about this node's.
+    /// Pass a new verdict on this node's wall clock to the engine.
     Clock(ClockVerdict),
-    /// Close the peer's link; it may be opened again.
+    /// Close the link to a peer. The link may be reopened later.
     Close {
-        /// The peer.
+        /// The peer whose link to close.
         peer: ReplicaId,
-        /// Why.
+        /// The reason for closing the link.
         reason: CloseReason,
     },
 }

@@ -1,12 +1,13 @@
-//! Comparing version vectors, so that what push lost arrives all the same.
+//! Gossip: compares version vectors with peers, to deliver the entries that pushing missed.
 //!
-//! Every tick a hash over the shared vectors, and one over the digests, goes to a few random peers; where it
-//! differs, the vectors follow in both directions. Each side then sends what the
-//! other lacks, whoever wrote it, but
-//! - immediately on a fresh link, if this node is the one chosen for that origin and
-//!   partition, so that a returning node or region gets one copy;
-//! - later only where the peer has stood still for `gossip_stall_ms`: what moves
-//!   is on its way already and must not be sent twice.
+//! In each round, a node sends a few random peers one hash of their shared version vectors and one of their
+//! digests. If the vector hashes differ, the two nodes exchange the vectors. Each node then sends the entries
+//! that the other lacks, from any origin. Two rules avoid duplicates:
+//!
+//! - On a new link, only the node that is chosen for an origin and partition sends immediately, so a
+//!   returning node or region receives one copy.
+//! - Otherwise, a node sends only after the peer has made no progress for `gossip_stall_ms`. If the peer is
+//!   advancing, the entries are already in flight.
 
 use std::time::Duration;
 
@@ -18,10 +19,10 @@ use super::{Context, Core, Hashes, Held, Message, Stall};
 use crate::vectors::{self, PartitionVectors};
 
 impl Core {
-    /// Starts an exchange with a few random peers.
+    /// Starts a gossip round with a few random peers, and advances any partition handover.
     pub(super) fn gossip(&mut self, context: &mut Context<'_>) {
         let interval_ms = self.config.gossip_interval_ms;
-        // Up to a quarter early or late, so that nodes do not fall into step.
+        // Add up to 25% of jitter in either direction, so that the nodes' rounds do not synchronize.
         let next_ms = interval_ms - interval_ms / 4 + context.rng.random_range(0..=interval_ms / 2);
         self.next_gossip = context.now + Duration::from_millis(next_ms);
         let mut candidates: Vec<ReplicaId> = self
@@ -40,7 +41,8 @@ impl Core {
         self.hand_over(context);
     }
 
-    /// Sends this node's vectors and treats the peer's next ones like those of a fresh link.
+    /// Sends this node's version vectors to `peer`. The peer's next vectors are then treated as on a new
+    /// link, so missing entries can be sent without waiting for a stall.
     pub(super) fn compare_vectors(&mut self, peer: ReplicaId, reply_wanted: bool, context: &mut Context<'_>) {
         let vectors = self.shared_vectors(peer, context.held);
         let Some(link) = self.peers.get_mut(&peer).and_then(|peer| peer.link.as_mut()) else { return };
@@ -48,7 +50,7 @@ impl Core {
         context.send(peer, Message::Vectors { vectors, reply_wanted });
     }
 
-    /// See [`Core::compare_vectors`], for every peer.
+    /// Calls [`Core::start_vector_exchange`] for every peer.
     pub(super) fn compare_with_all(&mut self, context: &mut Context<'_>) {
         let peers: Vec<ReplicaId> = self.peers.keys().copied().collect();
         for peer in peers {
@@ -61,11 +63,12 @@ impl Core {
         shared.iter().map(|partition| (*partition, held.vector(*partition))).collect()
     }
 
-    /// A peer begins an exchange.
+    /// Handles the hashes with which a peer starts a gossip exchange.
     pub(super) fn hashes(&mut self, from: ReplicaId, theirs: Hashes, context: &mut Context<'_>) {
         let vectors = self.shared_vectors(from, context.held);
         let Some(peer) = self.peers.get_mut(&from) else { return };
         if vectors::hash(&vectors) == theirs.vectors || sojourn_model::injected_bug!(GossipTrustsAnyHash) {
+            // Equal hashes mean equal vectors, so the local vectors also describe what the peer has.
             peer.confirmed.clone_from(&vectors);
             peer.delivered = vectors;
             peer.stalls.clear();
@@ -75,7 +78,7 @@ impl Core {
         }
     }
 
-    /// A peer says what it holds.
+    /// Handles a peer's version vectors: records what the peer has, and schedules the entries that it lacks.
     pub(super) fn vectors(
         &mut self,
         from: ReplicaId,
@@ -102,13 +105,15 @@ impl Core {
                 continue;
             }
             let ours = context.held.vector(partition);
-            // A peer that has retired more omits origins that it has. This node is about to get its floors.
+            // A peer that has retired more origins omits them from its vector although it has their entries.
+            // Send only this node's own writes until the peer's floors arrive.
             let omits_origins = vector.get(&Origin::RETIRED) > ours.get(&Origin::RETIRED)
                 && self.topology.holds(me.replica, partition);
             for (origin, until) in ours.dots.into_iter().filter(|(origin, _)| !omits_origins || *origin == me)
             {
                 let seq = vector.get(&origin);
-                // No log has the retired entries. Feeding them starts a transfer, which the floors usually make needless.
+                // Retired entries cannot be read from any log, so scheduling them triggers a transfer. Wait
+                // for a stall first, because sharing the floors usually makes the transfer unnecessary.
                 let fresh = fresh && origin != Origin::RETIRED;
                 if self.is_due(from, (partition, origin), seq, until, fresh, context.now) {
                     self.feed_range(from, (partition, origin), seq, until, context.now);
@@ -125,7 +130,8 @@ impl Core {
         self.flush(from, context);
     }
 
-    /// Whether to send a peer what it lacks of an origin now.
+    /// Returns whether to send a peer the entries `seq + 1..=until` of one partition and origin now. Also
+    /// tracks how long the peer has been stalled at `seq`.
     fn is_due(
         &mut self,
         to: ReplicaId,
@@ -147,17 +153,22 @@ impl Core {
         }
         let stalled = now.saturating_sub(stall.since) >= Duration::from_millis(self.config.gossip_stall_ms);
         if stalled {
+            // Restart the timer, so that a stalled peer triggers at most one resend per interval.
             stall.since = now;
         }
         at_once || stalled
     }
 
+    /// Returns whether this node is the one that sends the origin's missing entries to `to` without waiting
+    /// for a stall.
     fn sends_at_once(&self, to: ReplicaId, (partition, origin): (Partition, Origin)) -> bool {
         let (here, there) = (self.topology.region(), self.topology.region_of(to));
         let Some(there) = there.filter(|there| *there != here) else {
             return self.feeds_neighbor(to, partition, origin);
         };
         let regions = self.topology.replicas(partition);
+        // One copy per region is enough: send only to the relay, and only if no other replica there is
+        // already catching up.
         let relays = regions.and_then(|regions| regions.get(there)).is_some_and(|replicas| {
             self.relay(partition, origin.replica, replicas) == Some(to)
                 && !replicas.iter().any(|other| *other != to && self.is_fed(*other, (partition, origin)))
@@ -165,7 +176,8 @@ impl Core {
         relays && self.is_responsible(partition, origin)
     }
 
-    /// A neighbor gets an origin's entries from their writer, or else from one of the region's other replicas.
+    /// Returns whether this node should send an origin's entries to the neighbor `to`. The node that wrote
+    /// them sends them if it can. Otherwise, one of the region's other replicas is chosen by hash.
     fn feeds_neighbor(&self, to: ReplicaId, partition: Partition, origin: Origin) -> bool {
         let me = self.topology.me().replica;
         if origin.replica == me || !self.topology.serves(me, partition) {
@@ -184,8 +196,8 @@ impl Core {
         link.is_some_and(|link| link.catch_up.contains_key(&key))
     }
 
-    /// Writes are sent by the node that made them, or while that cannot be
-    /// reached by one of its region.
+    /// Returns whether this node should send an origin's entries to other regions. The node that wrote them
+    /// sends them. While that node is unreachable, one replica in its region takes over.
     fn is_responsible(&self, partition: Partition, origin: Origin) -> bool {
         let me = self.topology.me().replica;
         if origin.replica == me {

@@ -1,5 +1,7 @@
-//! Several cores on a simulated network: links are reliable and ordered while
-//! they last, like gRPC streams; a cut loses everything under way on them.
+//! A test harness that runs several replication cores on a simulated network.
+//!
+//! Like gRPC streams, links are reliable and ordered while they are open. Closing a link drops all of its
+//! in-flight messages.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,7 +19,7 @@ pub(super) const PARTITIONS: u32 = 4;
 
 pub(super) const CLOCK_BOUNDS: ClockBounds = ClockBounds { offset_max_ms: 500, wall_ms_min: 0 };
 
-/// A moment, by a wall clock that is right.
+/// Returns a clock reading for the given monotonic time, with a correct wall clock.
 pub(super) fn at_wall(monotonic: Duration) -> Now {
     Now { monotonic, wall_ms: 1_800_000_000_000 + u64::try_from(monotonic.as_millis()).unwrap() }
 }
@@ -32,13 +34,15 @@ pub(super) fn key(partition: u16) -> Key {
     Key(key)
 }
 
-/// Regions `r0`, `r1`, ... of so many nodes.
+/// Maps node IDs, starting at 1, to the regions `r0`, `r1` and so on. `regions` gives the number of nodes in
+/// each region.
 fn nodes(regions: &[u16]) -> BTreeMap<ReplicaId, String> {
     let names = regions.iter().enumerate().flat_map(|(number, size)| (0..*size).map(move |_| number));
     (1..).map(ReplicaId).zip(names.map(|number| format!("r{number}"))).collect()
 }
 
-/// A layout in which each partition has the same replicas.
+/// Builds a layout in which all partitions have the same replicas. `regions` lists the node IDs of each
+/// region.
 pub(super) fn layout(version: u64, regions: &[&[u16]]) -> Layout {
     let ids = |ids: &[u16]| ids.iter().copied().map(ReplicaId).collect();
     let replicas: BTreeMap<String, Vec<ReplicaId>> =
@@ -52,7 +56,8 @@ pub(super) fn layout(version: u64, regions: &[&[u16]]) -> Layout {
     }
 }
 
-/// Regions `r0`, `r1`, ... of so many nodes; every node holds every partition.
+/// Builds the topology of node `me`, in which every node replicates every partition. `regions` gives the
+/// number of nodes in each region.
 pub(super) fn topology(me: u16, regions: &[u16]) -> Topology {
     let mut ids = 1..;
     let replicas: Vec<Vec<u16>> =
@@ -61,17 +66,17 @@ pub(super) fn topology(me: u16, regions: &[u16]) -> Topology {
     Topology::for_test(origin(me), nodes(regions), Arc::new(layout(1, &replicas)))
 }
 
-/// What an engine would hold.
+/// An in-memory stand-in for a node's engine and replication log.
 #[derive(Default)]
 pub(super) struct Log {
     entries: BTreeMap<(Partition, Origin), BTreeMap<u64, Arc<LogEntry>>>,
-    /// From transfers: everything up to here is held as states.
+    /// The writes that are stored only as records, without log entries, such as after a transfer.
     base: PartitionVectors,
-    /// The log begins after these.
+    /// The last sequence number that was truncated from the log, for each partition and origin.
     truncated: BTreeMap<(Partition, Origin), u64>,
-    /// What is known beyond all entries: a bit for each thing.
+    /// Simulated record changes that have no log entry, as one bit per change.
     beyond: BTreeMap<Partition, u64>,
-    /// Of this partition nothing beyond entries is taken.
+    /// A partition in which transfers fail to deliver unlogged changes.
     pub(super) refuses: Option<Partition>,
     pub(super) deferred: BTreeSet<Origin>,
     retired: PartitionFloors,
@@ -225,11 +230,11 @@ pub(super) struct Node {
     rng: StdRng,
     later: VecDeque<Event>,
     pub(super) written: BTreeMap<Partition, u64>,
-    /// The layouts that it has reported as synced, and what it held then.
+    /// The layout versions that the node has reported as synced, each with its version vectors at that time.
     pub(super) reports: Vec<(u64, PartitionVectors)>,
-    /// From whom it took over which partitions.
+    /// The source node and partition of each transfer that the node has received.
     pub(super) transferred: Vec<(u16, Partition)>,
-    /// The partitions that it has released, in order.
+    /// The partitions that the node has released, in order.
     pub(super) released: Vec<Partition>,
     pub(super) throttled_until: Duration,
 }
@@ -242,14 +247,16 @@ pub(super) struct Net {
     pub(super) rng: StdRng,
     next_link: u64,
     regions: Vec<u16>,
-    /// Since when a node has held an entry that it wrote or was sent.
+    /// When each node first wrote or received each entry, keyed by node, partition, origin and sequence
+    /// number.
     pub(super) held_since: BTreeMap<(u16, Partition, Origin, u64), Duration>,
-    /// Entries sent from one region to another.
+    /// The number of entries that were sent between regions.
     pub(super) wan_entries: u64,
     pub(super) entries_sent: usize,
-    /// These nodes take nothing and answer nothing, though their links stay open.
+    /// The nodes that simulate a paused process: they neither receive nor send messages, but their links stay
+    /// open.
     pub(super) stuck: Vec<u16>,
-    /// Batches are acknowledged, but their entries are not applied.
+    /// Whether nodes acknowledge batches without applying their entries.
     pub(super) drops_entries: bool,
 }
 
@@ -283,7 +290,7 @@ impl Net {
         }
     }
 
-    /// A node learns of a layout.
+    /// Delivers a new layout to one node.
     pub(super) fn learn(&mut self, at: u16, layout: &Layout) {
         let topology = Topology::for_test(origin(at), nodes(&self.regions), Arc::new(layout.clone()));
         self.event(at, Event::Topology(topology));
@@ -294,7 +301,7 @@ impl Net {
         partitions.map(|partition| (partition, self.nodes[&at].log.vector(partition))).collect()
     }
 
-    /// A node learns that another one has been removed.
+    /// Notifies one node that another node has been removed from the cluster.
     pub(super) fn remove(&mut self, at: u16, gone: u16) {
         let mut left = nodes(&self.regions);
         left.remove(&ReplicaId(gone));
@@ -322,7 +329,7 @@ impl Net {
         self.nodes[&at].core.topology.me()
     }
 
-    /// Starts a node again, without links and with the next incarnation.
+    /// Restarts a node with the next incarnation, and closes all of its links.
     pub(super) fn restart(&mut self, at: u16) {
         for (a, b) in self.pairs().into_iter().filter(|(a, b)| [*a, *b].contains(&at)) {
             self.cut(a, b);
@@ -353,7 +360,7 @@ impl Net {
         self.write_fragment(at, partition, vec![0; bytes].into());
     }
 
-    /// Writes an entry that counts as a revocation.
+    /// Writes an entry that replication treats as a revocation.
     pub(super) fn revoke(&mut self, at: u16, partition: u16) {
         self.write_fragment(at, partition, Bytes::from_static(&[0b11]));
     }
@@ -384,7 +391,8 @@ impl Net {
     pub(super) fn event(&mut self, at: u16, event: Event) {
         let node = self.nodes.get_mut(&at).unwrap();
         let mut effects = node.core.handle(event, at_wall(self.now), &node.log, &mut node.rng);
-        // The core may use a link until it is told that the link has closed.
+        // Run `Close` effects last, because the core may use a link until it is notified that the link has
+        // closed.
         effects.sort_by_key(|effect| matches!(effect, Effect::Close { .. }));
         for effect in effects {
             self.carry_out(at, effect);
@@ -477,7 +485,7 @@ impl Net {
         self.queues.entry((from, to)).or_default().push_back(frame);
     }
 
-    /// Lets one random thing that is under way arrive; false if nothing is.
+    /// Delivers one randomly chosen in-flight message or pending event. Returns `false` if there is none.
     pub(super) fn deliver_one(&mut self) -> bool {
         let busy: Vec<(u16, u16)> = self
             .queues
@@ -535,7 +543,7 @@ impl Net {
         self.have_all(&all)
     }
 
-    /// These nodes hold everything that was ever written.
+    /// Returns whether all of the given nodes have every entry that was written.
     pub(super) fn have_all(&self, nodes: &[u16]) -> bool {
         (0..PARTITIONS).all(|partition| {
             let partition = Partition(u16::try_from(partition).unwrap());
@@ -546,12 +554,14 @@ impl Net {
         })
     }
 
-    /// Everything quiet and connected: runs until all nodes hold everything written.
+    /// Connects all nodes and runs the cluster until every node has every write. Panics if that takes longer
+    /// than `timeout`.
     pub(super) fn converge(&mut self, within: Duration) {
         self.quiet_until("converged", within, Self::converged);
     }
 
-    /// Everything quiet and connected: runs until something holds.
+    /// Connects all nodes and runs the cluster until `condition` is true. Panics if that takes longer than
+    /// `timeout`.
     pub(super) fn quiet_until(&mut self, what: &str, within: Duration, holds: impl Fn(&Self) -> bool) {
         let deadline = self.now + within;
         while !holds(self) {
@@ -562,7 +572,7 @@ impl Net {
         }
     }
 
-    /// Everything quiet and connected.
+    /// Runs the cluster for the given time, without opening any links.
     pub(super) fn run_for(&mut self, time: Duration) {
         let end = self.now + time;
         while self.now < end {
@@ -578,7 +588,7 @@ impl Net {
     }
 }
 
-/// Holds the same vector in every partition.
+/// A fake engine that reports the same version vector for every partition.
 pub(super) struct Holding(pub(super) VersionVector);
 
 impl Held for Holding {

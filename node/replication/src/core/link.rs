@@ -1,4 +1,4 @@
-//! One open link: what waits, what is under way, what the log still has to feed.
+//! The state of one open link: its queued entries, in-flight entries and catch-up ranges.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use super::{Beat, Held};
 use crate::config::ReplicationConfig;
 use crate::vectors::PartitionVectors;
 
-/// What an entry takes in a buffer besides its fragment, in bytes.
+/// The buffer space that an entry takes in addition to its fragment, in bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
-/// What an entry counts against a buffer's limit.
+/// Returns the number of bytes that an entry counts against a buffer's limit.
 pub(super) fn cost_bytes(entry: &LogEntry) -> usize {
     entry.fragment.len() + ENTRY_OVERHEAD_BYTES
 }
 
-/// An entry on its way to a peer.
+/// An entry that is queued for a peer, or sent but not yet acknowledged.
 #[derive(Clone)]
 pub(super) struct Outbound {
     pub(super) entry: Arc<LogEntry>,
@@ -28,26 +28,26 @@ pub(super) struct Outbound {
     pub(super) since: Duration,
 }
 
-/// Where [`Link::enqueue`] has put an entry.
+/// How an entry that was passed to [`Link::enqueue`] will reach the peer.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Placement {
     Queue,
     Log,
 }
 
-/// Entries of one origin that the log feeds to a peer.
+/// A range of one origin's entries that must be read from the log and sent to a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Range {
-    /// Everything up to here was sent.
+    /// The sequence number after which the range starts. It advances as entries are sent.
     pub(super) after: u64,
-    /// Done when this was sent.
+    /// The last sequence number in the range.
     pub(super) until: u64,
     pub(super) relay: bool,
-    /// When the peer was first known to lack any of them.
+    /// When the peer was first known to lack an entry in this range.
     pub(super) since: Duration,
 }
 
-/// Entries that wait for room in the window, oldest first.
+/// Entries that are waiting for room in the flow-control window, oldest first.
 #[derive(Default)]
 pub(super) struct Queue {
     entries: VecDeque<Outbound>,
@@ -72,15 +72,15 @@ impl Queue {
         self.entries.push_back(outbound);
     }
 
-    /// Drops the entry if the queue would exceed `bytes_max`.
+    /// Appends the entry, or drops it if the queue would exceed `bytes_max`.
     pub(super) fn push_within(&mut self, outbound: Outbound, bytes_max: usize) {
         if self.bytes + cost_bytes(&outbound.entry) <= bytes_max {
             self.push(outbound);
         }
     }
 
-    /// Removes the next batch: entries with the same relay flag, of at most `room` bytes. `may_exceed` admits one entry
-    /// of any size.
+    /// Removes and returns the next batch: consecutive entries with the same relay flag, up to `bytes_max` in
+    /// total. With `may_exceed`, the first entry may have any size.
     fn take_batch(&mut self, room: usize, may_exceed: bool, config: &ReplicationConfig) -> Vec<Outbound> {
         let mut batch: Vec<Outbound> = Vec::new();
         let mut bytes = 0;
@@ -105,33 +105,37 @@ impl Queue {
     }
 }
 
+/// The send queues, flow control and heartbeat state of one open link to a peer.
 pub(super) struct Link {
     pub(super) id: u64,
     pub(super) waiting: Queue,
-    /// Copies that go ahead of `waiting` and of the log; see `priority`.
+    /// Copies of urgent entries, which are sent ahead of `send_queue` and of catch-up. See the `priority`
+    /// module.
     pub(super) urgent: Queue,
     pub(super) in_flight: VecDeque<Outbound>,
     pub(super) in_flight_bytes: usize,
-    /// Entries confirmed by the peer since the link was opened.
+    /// The number of entries that the peer has acknowledged since the link was opened.
     pub(super) confirmed: u64,
     pub(super) acknowledged_at: Duration,
-    /// Entries taken from the peer since the link was opened.
+    /// The number of entries received from the peer since the link was opened.
     pub(super) taken: u64,
-    /// More than the buffer may hold was to be sent: the log feeds the peer.
+    /// When the send buffer overflowed. While this is set, new entries reach the peer from the log instead of
+    /// being queued.
     pub(super) lagging_since: Option<Duration>,
     pub(super) catch_up: BTreeMap<(Partition, Origin), Range>,
-    /// Reserved for the page of the log that is being read.
+    /// The buffer space that is reserved for the log page being read, or `None` if no read is in flight.
     pub(super) reading_bytes: Option<usize>,
-    /// The version vectors that this node has sent on the link.
+    /// The highest sequence numbers that this node has reported with its heartbeats on this link.
     pub(super) vectors_sent: PartitionVectors,
-    /// The peer's vectors have been compared since the link was opened.
+    /// Whether the peer's version vectors have been compared since this node last started a vector exchange.
     pub(super) compared: bool,
-    /// The peer has sent its vectors on this link.
+    /// Whether the peer has sent its version vectors on this link.
     pub(super) has_vectors: bool,
-    /// This node can open connections to the peer, which forwarded requests need.
+    /// Whether this node can open connections to the peer, which it needs to forward requests.
     pub(super) is_dialable: bool,
     pub(super) last_heard: Duration,
     pub(super) round_trip: Option<Duration>,
+    /// The `sent_us` of the peer's last heartbeat, and the local time at which it arrived.
     echo: Option<(u64, Duration)>,
 }
 
@@ -159,13 +163,16 @@ impl Link {
         }
     }
 
-    /// Everything that counts against the buffer's limit.
+    /// Returns the total number of bytes that count against the link's buffer limit.
     pub(super) fn buffered_bytes(&self) -> usize {
         self.waiting.bytes + self.urgent.bytes + self.in_flight_bytes + self.reading_bytes.unwrap_or(0)
     }
 
-    /// Queues an entry, or remembers only its position if the buffer is full. With `in_order` it does not overtake
-    /// entries of its origin that the log still has to feed.
+    /// Queues an entry. If the buffer is full, records only the entry's position, so that it is sent from the
+    /// log later.
+    ///
+    /// With `in_order`, the entry never overtakes entries of the same origin that are still to be sent from
+    /// the log.
     pub(super) fn enqueue(
         &mut self,
         partition: Partition,
@@ -188,7 +195,7 @@ impl Link {
         Placement::Queue
     }
 
-    /// Remembers that an entry must be read from the log.
+    /// Adds an entry's position to the ranges that must be sent from the log.
     fn feed_from_log(&mut self, partition: Partition, outbound: &Outbound) {
         let (seq, relay) = (outbound.entry.seq, outbound.relay);
         let range = self.catch_up.entry((partition, outbound.entry.origin)).or_insert(Range {
@@ -202,12 +209,15 @@ impl Link {
         range.relay |= relay;
     }
 
-    /// Takes the next batch that may be sent, and its relay flag. Urgent entries go first and ignore the window.
+    /// Removes the next batch that may be sent, marks it as in flight, and returns it with its relay flag.
+    /// Urgent entries go first and ignore the flow-control window.
     pub(super) fn take_batch(&mut self, config: &ReplicationConfig) -> Option<(Vec<Arc<LogEntry>>, bool)> {
         let batch = if self.urgent.front().is_some() {
             self.urgent.take_batch(usize::MAX, true, config)
         } else {
             let room = config.in_flight_bytes_max.saturating_sub(self.in_flight_bytes);
+            // With nothing in flight, one entry may exceed the window. Otherwise, an oversized entry could
+            // never be sent.
             self.waiting.take_batch(room, self.in_flight_bytes == 0, config)
         };
         let relay = batch.first()?.relay;
@@ -221,7 +231,8 @@ impl Link {
         self.in_flight.push_back(outbound);
     }
 
-    /// Takes a cumulative confirmation; `None` if more was confirmed than sent.
+    /// Applies a cumulative acknowledgment, and returns the newly acknowledged entries. Returns `None` if the
+    /// count has decreased or exceeds the number of entries sent.
     pub(super) fn confirm(&mut self, entries: u64, now: Duration) -> Option<Vec<Outbound>> {
         let newly = entries.checked_sub(self.confirmed)?;
         let newly = usize::try_from(newly).ok().filter(|newly| *newly <= self.in_flight.len())?;
@@ -232,7 +243,7 @@ impl Link {
         Some(confirmed)
     }
 
-    /// A heartbeat to send.
+    /// Builds the next heartbeat for this link, which echoes the last one received.
     pub(super) fn beat(&self, now: Now, engine: &dyn Held) -> Beat {
         let held = |at: Duration| now.monotonic.saturating_sub(at);
         let (echo_us, held) = self.echo.map_or((0, Duration::ZERO), |(sent_us, at)| (sent_us, held(at)));
@@ -245,23 +256,26 @@ impl Link {
         }
     }
 
-    /// A heartbeat was received; gives the round trip that it measures.
+    /// Records a received heartbeat, and returns the round-trip time that it measures. Returns `None` if the
+    /// heartbeat has no echo.
     pub(super) fn heard(&mut self, beat: Beat, now: Duration) -> Option<Duration> {
         self.echo = Some((beat.sent_us, now));
         if beat.echo_us == 0 {
             return None;
         }
+        // Subtract the time that the peer waited before echoing. Both terms are durations on a single clock,
+        // so skew does not matter.
         let away_us = micros(now).saturating_sub(beat.echo_us).saturating_sub(beat.held_us);
         self.round_trip = Some(Duration::from_micros(away_us));
         self.round_trip
     }
 
-    /// No heartbeat was received yet.
+    /// Returns whether no heartbeat has arrived on this link yet.
     pub(super) fn is_unheard(&self) -> bool {
         self.echo.is_none()
     }
 
-    /// Where everything unconfirmed was headed, for another way there.
+    /// Consumes the link and returns its in-flight and queued entries, for rerouting.
     pub(super) fn into_unconfirmed(self) -> impl Iterator<Item = Outbound> {
         self.in_flight.into_iter().chain(self.waiting.entries)
     }

@@ -1,28 +1,30 @@
-//! PURE. Decides what goes to whom: (state, event, time, randomness) → effects.
+//! The replication state machine, which decides what to send to which peer: (state, event, time, randomness)
+//! → effects.
 //!
-//! - A node's own entries go at once to the other replicas of its region and to
-//!   one relay in each other region, which passes them on ([`topology`]).
-//! - What waits for a peer is bounded in bytes. Beyond that the entries are
-//!   dropped and only their positions remembered; the log feeds the peer until
-//!   it has caught up ([`link`]).
-//! - Revocations overtake a backlog (`priority`), and a neighbor's backlog throttles
-//!   local writers (`backpressure`).
-//! - Gossip compares version vectors with random peers and sends what they lack,
-//!   whoever wrote it ([`gossip`]).
-//! - A node that gains partitions says when it holds what their replicas hold
-//!   ([`sync`]); one that loses some hands over what only it holds ([`handover`]).
-//! - Earlier starts of nodes leave the version vectors once all have their writes (`retire`).
-//! - Peers whose vectors agree compare digests, and repair what differs ([`digests`]).
-//! - Heartbeats carry what a node holds, so that the others know how old what they know
-//!   of it may be ([`staleness`]).
-//! - A node that has started, was paused or has fallen behind does not serve from its own
-//!   state until it has caught up (`currency`).
-//! - Nodes of a region grant each other read leases and agree on owners ([`lease`]).
-//! - A peer that lacks more than the log holds is told so and asks for a transfer
-//!   of the partition's full states (`transfer`).
+//! - A node immediately pushes its writes to the other replicas in its region, and to one relay in each other
+//!   region. The relay forwards them within its region ([`topology`]).
+//! - Each peer's send buffer has a size limit. When the buffer is full, only the positions of new entries are
+//!   recorded, and the peer catches up from the log ([`link`]).
+//! - Revocations overtake a backlog (`priority`), and a neighbor's backlog throttles local writers
+//!   (`backpressure`).
+//! - Gossip compares version vectors with random peers, and sends them the entries that they lack, from any
+//!   origin ([`gossip`]).
+//! - A node that gains partitions reports when it has synced them ([`sync`]). A node that loses partitions
+//!   first hands over the data that only it has ([`handover`]).
+//! - Old incarnations of nodes are removed from the version vectors once all replicas have their writes
+//!   (`retire`).
+//! - Peers with equal version vectors compare digests, and repair the partitions that differ ([`digests`]).
+//! - A node reports its latest entries with each heartbeat, so that its peers can bound how stale they are
+//!   ([`staleness`]).
+//! - A node that has just started, was paused or has fallen behind does not serve its local data until it has
+//!   caught up (`readiness`).
+//! - The nodes of a region grant each other read leases, and agree on partition owners ([`lease`]).
+//! - If a peer needs entries that are no longer in the log, it is notified and requests a transfer of the
+//!   partition's records (`transfer`).
 //!
-//! No clock, no task, no I/O, no randomised iteration: the same events give the
-//! same effects. Version vectors are the engine's; the core asks through [`Held`].
+//! This module is pure: it uses no clock, tasks, I/O or randomized iteration order, so the same inputs
+//! produce the same effects. The engine owns the version vectors, and the core reads them through
+//! [`LocalState`].
 
 mod backpressure;
 mod catch_up;
@@ -78,12 +80,13 @@ use self::sync::Sync;
 use super::config::ReplicationConfig;
 use super::vectors::PartitionVectors;
 
-/// What this node's engine holds.
+/// A read-only view of the data that this node's engine stores.
 pub trait Held {
-    /// The version vector of a partition.
+    /// Returns the partition's version vector, which covers each origin's entries up to its first gap.
     fn vector(&self, partition: Partition) -> VersionVector;
 
-    /// How many of the entries that `wanted` names are missing in a partition. Those of retired origins never are.
+    /// Returns how many of the entries in `wanted` this node lacks in the partition. Entries of retired
+    /// origins never count as missing.
     fn lacking(&self, partition: Partition, wanted: &VersionVector) -> u64 {
         let held = self.vector(partition);
         let retired = self.retired(partition);
@@ -91,103 +94,108 @@ pub trait Held {
         wanted.map(|(origin, seq)| seq.saturating_sub(held.get(origin))).fold(0, u64::saturating_add)
     }
 
-    /// The origins that the version vector of a partition omits.
+    /// Returns the partition's retired origins, which its version vector omits.
     fn retired(&self, partition: Partition) -> Retired;
 
-    /// The origins of entries that wait until their timestamps are due.
+    /// Returns the origins that have deferred entries, whose timestamps are still too far in the future.
     fn deferred_origins(&self) -> BTreeSet<Origin>;
 
-    /// The highest entry held of each origin, holes before it or not.
+    /// Returns the highest sequence number received from each origin in the partition, including entries
+    /// beyond a gap.
     fn seen(&self, partition: Partition) -> VersionVector;
 
-    /// The first gap of each origin of each partition.
+    /// Returns the first gap in the entries of each origin, for all partitions.
     fn gaps(&self) -> Vec<Gap>;
 
-    /// Whether any entry of a gap of another node is held.
+    /// Returns whether this node has any of the entries in a peer's `gap`.
     fn holds_any(&self, gap: Gap) -> bool;
 
-    /// The digest of the records of a partition.
+    /// Returns a hash of all records in the partition.
     fn digest(&self, partition: Partition) -> u128;
 
-    /// All log blocks below this one survive a power loss.
+    /// Returns the log's sync position: all blocks with a lower number survive a power loss.
     fn synced_block(&self) -> u64;
 
-    /// Whether anything is held of a partition.
+    /// Returns whether this node stores any data of the partition.
     fn is_kept(&self, partition: Partition) -> bool;
 }
 
-/// The state of replication at one node.
+/// The replication state machine of one node.
 pub struct Core {
     config: ReplicationConfig,
     topology: Topology,
     peers: BTreeMap<ReplicaId, Peer>,
-    /// Transfers being received, and from whom.
+    /// The incoming transfers in progress, with the source replica for each partition.
     transfers: BTreeMap<Partition, ReplicaId>,
-    /// Transfers to begin when others have ended.
+    /// The transfers that are waiting for a free slot, with the source replica for each partition.
     transfers_waiting: BTreeMap<Partition, ReplicaId>,
-    /// Partitions that this node is about to serve.
+    /// The progress of syncing the partitions that this node gains in the next layout.
     sync: Option<Sync>,
-    /// Gaps that have not been filled.
+    /// The gaps in this node's log that are still unfilled.
     gaps: BTreeMap<Gap, GapWatch>,
-    /// Where digests differ though vectors agree.
+    /// The peers and partitions whose digests differ from this node's although the version vectors are equal.
     differences: BTreeMap<(ReplicaId, Partition), Difference>,
-    /// Of partitions that were transferred because their digests differed.
+    /// The repair state of each partition that was transferred because its digests differed.
     repairs: BTreeMap<Partition, Repair>,
-    /// Partitions that are no longer this node's, and since when every replica has said on one
-    /// link that it holds all that this node does.
+    /// The partitions that this node no longer replicates, and whose replicas have all confirmed having this
+    /// node's entries. The value is the time since which that has been true without interruption.
     held_elsewhere: BTreeMap<Partition, Duration>,
-    /// Records of such partitions are being compared with a replica's.
+    /// Whether the records of handed-over partitions are currently being compared with a replica's.
     comparing: bool,
     next_gossip: Duration,
     next_heartbeat: Duration,
     clock: ClockWatch,
-    /// It has been linked to most of its region since it started.
+    /// Whether this node has been connected to a majority of its region at any time since it started.
     had_company: bool,
-    /// Until then it waits for that.
+    /// The time at which a starting node stops waiting to connect to a majority of its region.
     company_until: Duration,
     leases: Leases,
     currency: Currency,
     retirement: Retirement,
     recent_urgent: RecentUrgent,
-    /// As last reported by [`Effect::Throttle`].
+    /// The throttling deadline that was last emitted in [`Effect::Throttle`].
     throttled_until: Duration,
 }
 
-/// What is known of another node.
+/// This node's replication state for one peer, which persists across reconnects.
 struct Peer {
     link: Option<Link>,
-    /// Which start of the peer was linked last.
+    /// The peer's origin (replica ID and incarnation) on its most recent link.
     origin: Option<Origin>,
-    /// Its release retires origins and reconciles records.
+    /// Whether the peer's software version can retire origins and reconcile records.
     supports_recovery: bool,
-    /// From the last heartbeat of that start.
+    /// The log sync position in the last heartbeat of the peer's current incarnation.
     synced_block: u64,
-    /// How far the disk had come before that start.
+    /// The disk position that the peer had reached before its current incarnation started.
     earlier_disk: DiskMark,
-    /// When the last link that had exchanged vectors was last heard.
+    /// When the last message arrived on the most recent closed link that had exchanged version vectors.
     last_heard: Duration,
-    /// Partitions that both hold.
+    /// The partitions that both this node and the peer replicate.
     shared: Vec<Partition>,
-    /// Entries that are not sent to this peer again: it has confirmed them, or has taken them from the link.
+    /// The entries that need not be sent again, because the peer has acknowledged them or included them in
+    /// its version vectors.
     delivered: PartitionVectors,
-    /// Entries that this peer has confirmed to hold. Those it took from the link it may have deferred or refused.
+    /// The entries that the peer's own version vectors are known to cover. An acknowledgment is not enough,
+    /// because the peer may have deferred or rejected the entry.
     confirmed: PartitionVectors,
-    /// The version vectors that this peer has reported, and as of when.
+    /// The latest entries that the peer has reported, with the time of each report.
     reported: Reported,
-    /// What it lacked when vectors were last compared.
+    /// The peer's position in each partition and origin in which it was behind at the last comparison of
+    /// version vectors.
     stalls: BTreeMap<(Partition, Origin), Stall>,
-    /// The newest confirmations of its writes.
+    /// The most recent confirmations that this node has issued for the peer's writes.
     confirmations: Confirmations,
     disconnected_since: Duration,
 }
 
-/// A peer's position in an origin's writes, and since when it stands there.
+/// The sequence number that a lagging peer has reached for one origin, and the time since which it has not
+/// advanced.
 struct Stall {
     seq: u64,
     since: Duration,
 }
 
-/// What one call of [`Core::handle`] works with besides the state.
+/// The inputs and the collected effects of one call to [`Core::handle`].
 struct Context<'a> {
     now: Duration,
     wall_ms: u64,
@@ -207,7 +215,7 @@ impl Context<'_> {
 }
 
 impl Core {
-    /// A node without any link.
+    /// Creates the state of a node that has just started and has no links yet.
     #[must_use]
     pub fn new(config: ReplicationConfig, topology: Topology, clock_bounds: ClockBounds, now: Now) -> Self {
         let began = now.monotonic;
@@ -247,28 +255,30 @@ impl Core {
         core
     }
 
-    /// How the own clock stands as far as it is known: to be told to the engine at
-    /// the start; later [`Effect::Clock`] says what changes.
+    /// Returns the current verdict on this node's wall clock. The caller passes it to the engine at startup.
+    /// Later changes are emitted as [`Effect::Clock`].
     #[must_use]
     pub fn clock_verdict(&self) -> ClockVerdict {
         self.clock.verdict()
     }
 
-    /// When the next [`Event::Tick`] is due.
+    /// Returns the monotonic time at which the caller must deliver the next [`Event::Tick`].
     #[must_use]
     pub fn wake_at(&self) -> Duration {
         self.next_gossip.min(self.next_heartbeat).min(self.leases.wake_at())
     }
 
-    /// The membership as this node knows it.
+    /// Returns this node's view of the membership and layout.
     pub(super) fn topology(&self) -> &Topology {
         &self.topology
     }
 
-    /// Takes one event and says what to do. Effects are to be carried out in order.
+    /// Processes one event and returns the resulting effects, which the caller must execute in order.
     pub fn handle(&mut self, event: Event, now: Now, held: &dyn Held, rng: &mut StdRng) -> Vec<Effect> {
         let Now { monotonic, wall_ms } = now;
         let mut context = Context { now: monotonic, wall_ms, held, rng, effects: Vec::new() };
+        // Check for a pause first, so that a message that was queued during the pause is not taken as
+        // current.
         self.notice_pause(&mut context);
         match event {
             Event::Topology(topology) => self.change_topology(topology, &mut context),
@@ -321,7 +331,7 @@ impl Core {
             }
         }
         self.clock.retain(|peer| self.topology.is_peer(peer));
-        // What a node that is gone has sent last may still arrive.
+        // Restart gap detection, because the last entries that a removed node sent may still arrive.
         self.gaps.clear();
         self.differences.clear();
         self.retirement.cancel();
@@ -332,7 +342,8 @@ impl Core {
         self.request_sync(context);
     }
 
-    /// Follows the topology; returns the peers that now share other partitions.
+    /// Updates each peer's shared partitions from the topology, and adds new peers. Returns the peers whose
+    /// shared partitions changed.
     fn sync_peers(&mut self, now: Duration) -> Vec<ReplicaId> {
         let mut changed = Vec::new();
         for id in self.topology.peers() {
@@ -356,13 +367,14 @@ impl Core {
             return;
         };
         let link = Link::new(id, context.now);
-        // At once, so that a node whose clock is off learns it before it serves for long.
+        // Send a heartbeat immediately, so that a node with a wrong clock finds out before it has served for
+        // long.
         context.send(origin.replica, Message::Heartbeat(link.beat(context.time(), context.held)));
         if let Some(replaced) = peer.link.replace(link).filter(|replaced| replaced.has_vectors) {
             peer.last_heard = replaced.last_heard;
         }
         peer.origin = Some(origin);
-        // It may have crashed and forgotten unsynced entries, so nothing is known of it.
+        // The peer may have crashed and lost unsynced entries, so its earlier reports no longer apply.
         peer.delivered.clear();
         peer.confirmed.clear();
         peer.reported.begin_link(context.held);
@@ -372,7 +384,7 @@ impl Core {
         if let Some(applied) = again {
             context.send(origin.replica, Message::Applied(applied));
         }
-        // The other side does the same, so no reply is asked for.
+        // The peer also sends its vectors when the link opens, so no reply is needed.
         self.compare_vectors(origin.replica, false, context);
         self.reset_neighbor(origin.replica, true, context.now);
         self.request_sync(context);
@@ -419,7 +431,8 @@ impl Core {
             Message::RetireVote { round, rejected } => self.count_vote(from, round, &rejected, context),
             Message::Retired(floors) => self.follow_retirement(from, floors, context),
             Message::Remembered(mark) => context.effects.push(Effect::CompareDisk(mark)),
-            // For whoever waits for acknowledgements; it changes nothing here.
+            // Confirmations matter only to the writes that wait for them. They do not change the core's
+            // state.
             Message::Applied(_) => {}
         }
     }
@@ -438,9 +451,13 @@ impl Core {
         let is_first = link.is_unheard();
         let round_trip = link.heard(beat, context.now);
         let echoed = Duration::from_micros(beat.echo_us);
+        // The link is ordered, so the peer has by now reported everything that it had when it received the
+        // echoed heartbeat.
         if round_trip.is_some() && echoed <= context.now {
             peer.reported.date(echoed, context.held);
         }
+        // Echo the first heartbeat immediately, so that the peer can measure the round trip without waiting
+        // for the next interval.
         if is_first {
             self.send_beat(from, &mut PartitionVectors::new(), context);
         }
@@ -486,7 +503,7 @@ impl Core {
         }
     }
 
-    /// The link of a peer, unless it has been replaced.
+    /// Returns the peer's open link, or `None` if link `link_id` has been closed or replaced.
     fn link(&mut self, peer: ReplicaId, id: u64) -> Option<&mut Link> {
         self.peers.get_mut(&peer)?.link.as_mut().filter(|link| link.id == id)
     }
@@ -496,12 +513,12 @@ impl Core {
     }
 }
 
-/// How long after a start the peers that are there take to dial and to send a heartbeat.
+/// Returns how long after startup it can take a running peer to connect and send a heartbeat.
 fn dialled_within(config: &ReplicationConfig) -> Duration {
     Duration::from_millis(config.reconnect_ms_max + 2 * config.heartbeat_ms)
 }
 
-/// How long a link may be silent.
+/// Returns how long a link may be silent before it is closed.
 fn silence_max(config: &ReplicationConfig) -> Duration {
     Duration::from_millis(config.heartbeat_ms) * config.heartbeat_misses_max
 }

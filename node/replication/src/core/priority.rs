@@ -1,8 +1,9 @@
-//! Lets revocations overtake bulk data.
+//! Lets urgent entries, such as revocations, overtake a backlog of other writes.
 //!
-//! An urgent entry that would wait behind a backlog is sent twice: once ahead, and once in its place. The receiver
-//! applies the first copy and ignores the second. The ordered copy keeps acknowledgments, ranges and version vectors as
-//! they would be without priority, so dropping a copy that was to go ahead loses nothing.
+//! An urgent entry that would wait behind a backlog is sent twice: once ahead of the backlog, and once in log
+//! order. The receiver applies the first copy and ignores the second. The ordered copy keeps acknowledgments,
+//! catch-up ranges and version vectors as they would be without priority, so the early copy can safely be
+//! dropped.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,10 +14,12 @@ use sojourn_storage::engine::LogEntry;
 use super::link::{Outbound, cost_bytes};
 use super::{Context, Core};
 
-/// A shorter backlog arrives within about one page, so nothing needs to go ahead of it.
+/// The smallest catch-up backlog that urgent entries overtake. A shorter backlog arrives within about one log
+/// page anyway.
 const BACKLOG_ENTRIES_MIN: u64 = 256;
 
-/// This node's newest urgent entries. They go first to a peer that returns, since the log has no index of them.
+/// This node's most recent urgent entries, which are sent first to a peer that reconnects. They are kept in
+/// memory because the log has no index of urgent entries.
 #[derive(Default)]
 pub(super) struct RecentUrgent {
     entries: VecDeque<Arc<LogEntry>>,
@@ -36,12 +39,13 @@ impl RecentUrgent {
 }
 
 impl Core {
-    /// The part of each link's buffer that is reserved for entries that go ahead.
+    /// Returns how many bytes of each link's buffer are reserved for urgent entries.
     pub(super) fn urgent_bytes_max(&self) -> usize {
         self.config.buffer_bytes_max / 8
     }
 
-    /// Queues the recent urgent entries that a peer is about to get from the log.
+    /// Queues the recent urgent entries that fall within a peer's catch-up ranges, so that they arrive ahead
+    /// of the backlog.
     pub(super) fn send_urgent_first(&mut self, to: ReplicaId, context: &Context<'_>) {
         let count = self.topology.partition_count();
         let Some(link) = self.peers.get_mut(&to).and_then(|peer| peer.link.as_mut()) else { return };

@@ -1,4 +1,4 @@
-//! Entries on their way: at once, one copy a remote region.
+//! Push replication: sends new entries to peers immediately, with one copy per remote region.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use super::topology::rendezvous;
 use super::{CloseReason, Context, Core, Effect, Message};
 
 impl Core {
-    /// This node wrote: to its region's other replicas and one relay a remote region.
+    /// Sends this node's new writes to the other replicas in its region, and to one relay in each other
+    /// region.
     pub(super) fn push_own(&mut self, entries: Vec<Arc<LogEntry>>, context: &mut Context<'_>) {
         let mut touched = BTreeSet::new();
         for entry in entries {
@@ -27,6 +28,8 @@ impl Core {
         self.flush_all(touched, context);
     }
 
+    /// Returns the peers to push a partition's entry to, each with a flag that says whether it must relay the
+    /// entry.
     fn destinations(&self, partition: Partition, origin: ReplicaId) -> Vec<(ReplicaId, bool)> {
         let Some(regions) = self.topology.replicas(partition) else { return Vec::new() };
         let mut destinations: Vec<(ReplicaId, bool)> =
@@ -41,8 +44,8 @@ impl Core {
         destinations
     }
 
-    /// The connected replica of a region that takes an origin's entries; one that
-    /// lags only if there is no other.
+    /// Chooses which of a region's connected `replicas` relays the entries of `origin`. A lagging replica is
+    /// chosen only if there is no other.
     pub(super) fn relay(
         &self,
         partition: Partition,
@@ -64,7 +67,8 @@ impl Core {
         relay: bool,
         context: &Context<'_>,
     ) {
-        // A neighbor's acknowledgments count only in order, and Redis writes wait for them.
+        // Keep a neighbor's entries in order: its acknowledgments count only without gaps, and Redis writes
+        // wait for them.
         let in_order = self.topology.is_neighbor(to);
         let urgent_bytes_max = self.urgent_bytes_max();
         let config = &self.config;
@@ -77,6 +81,7 @@ impl Core {
         let bulk_bytes_max = config.buffer_bytes_max - urgent_bytes_max;
         let is_delayed = link.enqueue(partition, outbound, in_order, bulk_bytes_max) == Placement::Log
             || link.in_flight_bytes + link.waiting.bytes() > config.in_flight_bytes_max;
+        // An urgent entry that would be delayed gets a second copy, which is sent ahead of the backlog.
         if is_delayed && entry.is_urgent() {
             let room = config.buffer_bytes_max.saturating_sub(link.buffered_bytes());
             let outbound = Outbound { entry: entry.clone(), relay, since: context.now };
@@ -90,7 +95,8 @@ impl Core {
         }
     }
 
-    /// Sends what the window allows: first what waits, then what the log has to feed.
+    /// Sends a peer as many queued entries as the flow-control window allows, then continues its catch-up
+    /// from the log.
     pub(super) fn flush(&mut self, to: ReplicaId, context: &mut Context<'_>) {
         let config = &self.config;
         let Some(link) = self.peers.get_mut(&to).and_then(|peer| peer.link.as_mut()) else { return };
@@ -100,7 +106,7 @@ impl Core {
         self.read_log(to, context);
     }
 
-    /// A batch of so many entries was taken from the link, whatever became of them.
+    /// Acknowledges a received batch of `entries` entries, whether or not the engine applied them.
     pub(super) fn batch_taken(&mut self, from: ReplicaId, id: u64, entries: u64, context: &mut Context<'_>) {
         let Some(link) = self.link(from, id) else { return };
         link.last_heard = context.now;
@@ -109,7 +115,7 @@ impl Core {
         context.send(from, Message::BatchAck { entries });
     }
 
-    /// To the region's other replicas, this node being the relay.
+    /// Forwards entries to the other replicas in this region, for which this node is the relay.
     pub(super) fn pass_on(
         &mut self,
         from: ReplicaId,
@@ -128,7 +134,8 @@ impl Core {
         self.flush_all(touched, context);
     }
 
-    /// The peer has taken entries: they need not be sent again, and the window opens.
+    /// Handles a peer's cumulative acknowledgment: marks the entries as delivered, and sends more into the
+    /// freed window.
     pub(super) fn batch_ack(&mut self, from: ReplicaId, entries: u64, context: &mut Context<'_>) {
         let count = self.topology.partition_count();
         let Some(peer) = self.peers.get_mut(&from) else { return };
@@ -140,6 +147,8 @@ impl Core {
         for outbound in confirmed {
             let entry = outbound.entry;
             let vector = peer.delivered.entry(entry.key.partition(count)).or_default();
+            // A version vector has no gaps, so an entry that was delivered out of order, such as an urgent
+            // copy, cannot advance it.
             if vector.get(&entry.origin) + 1 == entry.seq {
                 vector.dots.insert(entry.origin, entry.seq);
             }
@@ -147,8 +156,8 @@ impl Core {
         self.flush(from, context);
     }
 
-    /// A relay is gone: what it had not confirmed goes through another one. Its
-    /// own gap is closed when it is back and vectors are compared.
+    /// Sends the unacknowledged entries of a disconnected relay through another relay in its region. The
+    /// disconnected node catches up when it reconnects and exchanges version vectors.
     pub(super) fn reroute(&mut self, gone: ReplicaId, link: Link, context: &mut Context<'_>) {
         let mut touched = BTreeSet::new();
         for outbound in link.into_unconfirmed().filter(|outbound| outbound.relay) {

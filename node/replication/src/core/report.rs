@@ -1,4 +1,4 @@
-//! How far peers are behind, and which can be asked.
+//! Reports each peer's replication lag, reachability and round-trip time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,35 +8,37 @@ use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 
 use super::{Core, Held, Peer};
 
-/// A peer without a link for this long is known to be gone: links take some time after a start.
+/// A peer that has had no link for this long is considered down. The delay gives links time to open after
+/// startup.
 const GONE_AFTER: Duration = Duration::from_secs(5);
 
-/// What is expected of a peer whose round trip has not been measured yet.
+/// The round-trip time that is assumed for a peer until one has been measured.
 const ROUND_TRIP_UNMEASURED: Duration = Duration::from_millis(200);
 
-/// How a peer does, as this node sees it.
+/// The replication status of one peer, as seen from this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerState {
-    /// The peer.
+    /// The peer's replica ID.
     pub replica: ReplicaId,
-    /// A link to it is open.
+    /// Whether a link to the peer is open.
     pub connected: bool,
-    /// The log feeds it because its buffer was full.
+    /// Whether the peer is catching up from the log because its send buffer overflowed.
     pub lagging: bool,
-    /// Entries of shared partitions that it is not known to hold. For a connected
-    /// peer: those on their way to it from here.
+    /// The number of entries in shared partitions that the peer is not known to have. For a connected peer,
+    /// this counts the entries that are queued, in flight or scheduled for catch-up.
     pub lag_entries: u64,
-    /// How long the oldest of them has waited, in milliseconds.
+    /// How long the oldest undelivered entry has waited, in milliseconds. For a disconnected peer, this is
+    /// the time since it disconnected.
     pub lag_ms: u64,
-    /// Bytes held in memory for it.
+    /// The number of bytes that are buffered in memory for the peer.
     pub buffered_bytes: u64,
-    /// The last measured round trip, in microseconds.
+    /// The last measured round-trip time, in microseconds.
     pub round_trip_us: Option<u64>,
 }
 
 impl Core {
-    /// Whether a peer has said that it holds all that a vector names. Without a link that
-    /// is not known: it may have lost what it had not synced.
+    /// Returns whether `peer` has reported having every entry in `wanted`. Always `false` without an open
+    /// link, because the peer may have crashed and lost unsynced entries.
     #[must_use]
     pub fn is_known_to_hold(&self, peer: ReplicaId, partition: Partition, wanted: &VersionVector) -> bool {
         let holds =
@@ -44,27 +46,27 @@ impl Core {
         self.peers.get(&peer).is_some_and(|peer| peer.link.is_some() && holds(peer))
     }
 
-    /// How long nothing was heard on the open link that has been silent for longest.
+    /// Returns the longest time that any open link has gone without receiving a message.
     #[must_use]
     pub fn silence(&self, now: Duration) -> Duration {
         let links = self.peers.values().filter_map(|peer| peer.link.as_ref());
         links.map(|link| now.saturating_sub(link.last_heard)).max().unwrap_or_default()
     }
 
-    /// When a message last arrived on the open link to a peer.
+    /// Returns when the last message arrived on the open link to `peer`.
     #[must_use]
     pub fn last_heard(&self, peer: ReplicaId) -> Option<Duration> {
         Some(self.peers.get(&peer)?.link.as_ref()?.last_heard)
     }
 
-    /// The expected round trip to a peer.
+    /// Returns the last measured round-trip time to `peer`, or a default if there is no measurement.
     #[must_use]
     pub fn round_trip(&self, peer: ReplicaId) -> Duration {
         let link = self.peers.get(&peer).and_then(|peer| peer.link.as_ref());
         link.and_then(|link| link.round_trip).unwrap_or(ROUND_TRIP_UNMEASURED)
     }
 
-    /// The peers that are not known to be gone, each with its expected round trip.
+    /// Returns the expected round-trip time to each peer that is not considered down.
     #[must_use]
     pub fn round_trips(&self, now: Duration) -> BTreeMap<ReplicaId, Duration> {
         let round_trip = |peer: &Peer| match &peer.link {
@@ -75,7 +77,7 @@ impl Core {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, round_trip(peer)?))).collect()
     }
 
-    /// One report a peer, by replica id.
+    /// Returns the replication status of every peer, ordered by replica ID.
     #[must_use]
     pub fn peers(&self, now: Duration, held: &dyn Held) -> Vec<PeerState> {
         self.peers.iter().map(|(id, peer)| peer.state(*id, now, held)).collect()
@@ -96,7 +98,8 @@ impl Peer {
             };
         };
         let ranges: u64 = link.catch_up.values().map(|range| range.until.saturating_sub(range.after)).sum();
-        // What the log has fed is older than some of what was sent before it.
+        // Check all in-flight entries, not only the first: an entry from the log can be older than entries
+        // sent before it.
         let on_their_way = link.in_flight.iter().chain(link.waiting.front()).map(|outbound| outbound.since);
         let to_be_read = link.catch_up.values().map(|range| range.since);
         let since = on_their_way.chain(link.lagging_since).chain(to_be_read).min();

@@ -1,4 +1,7 @@
-//! PURE. Tells a peer what is remembered of its disk, so that it notices a start from an old snapshot.
+//! Sends a peer the disk position that it had reached before it restarted, so that the peer can detect that
+//! it was restored from an old snapshot.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use sojourn_model::session::Origin;
 use sojourn_storage::engine::DiskMark;
@@ -6,11 +9,13 @@ use sojourn_storage::engine::DiskMark;
 use super::{Context, Core, Message};
 
 impl Core {
-    /// Call before the peer's origin is replaced by the one of the new link.
+    /// Sends a connecting peer the disk position of its earlier incarnations. Must be called before
+    /// `Peer::origin` is updated for the new link.
     pub(super) fn send_remembered(&mut self, started: Origin, context: &mut Context<'_>) {
         let Some(peer) = self.peers.get_mut(&started.replica) else { return };
         if peer.origin != Some(started) {
-            // Heartbeats are forgotten when this node restarts. The starts that wrote something are not.
+            // This node forgets heartbeats when it restarts, but its version vectors still name each
+            // incarnation that wrote something.
             let starts = peer.shared.iter().flat_map(|partition| {
                 let origins = context.held.vector(*partition).dots.into_keys();
                 let earlier =
@@ -22,7 +27,7 @@ impl Core {
             peer.earlier_disk =
                 DiskMark { incarnation, synced_block: std::mem::take(&mut peer.synced_block) };
         }
-        // On each link, since the first may break before the message arrives.
+        // Send the mark on every link, because the first link may break before the message arrives.
         if peer.supports_recovery && peer.earlier_disk != DiskMark::default() {
             context.send(started.replica, Message::Remembered(peer.earlier_disk));
         }

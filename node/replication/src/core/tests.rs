@@ -20,7 +20,7 @@ fn small() -> ReplicationConfig {
     }
 }
 
-/// One core and nothing around it.
+/// A single replication core without a network, whose effects the test inspects directly.
 struct Lone {
     core: Core,
     log: Log,
@@ -328,7 +328,8 @@ fn a_returning_neighbor_gets_one_copy() {
     assert_eq!(net.entries_sent, 400);
 }
 
-/// Delivers messages until node 2 has node 1's write `seq`, and returns how many writes it then has without a gap.
+/// Delivers messages until node 2 has write `seq` of node 1. Returns how many of node 1's writes node 2 then
+/// has without a gap.
 fn contiguous_on_arrival(net: &mut Net, seq: u64) -> u64 {
     while !net.held_since.contains_key(&(2, Partition(0), origin(1), seq)) {
         assert!(net.deliver_one(), "the write never arrived");

@@ -1,4 +1,4 @@
-//! Who replicates what, and who relays.
+//! Determines which nodes replicate each partition, and picks relays by rendezvous hashing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,30 +8,32 @@ use sojourn_model::placement::{Layout, RegionReplicas};
 use sojourn_model::session::{Origin, Partition, ReplicaId};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The membership as replication sees it.
+/// The cluster's membership and layout, from the perspective of one node.
 #[derive(Clone, Debug)]
 pub struct Topology {
     me: Origin,
     region: String,
-    /// The regions of all nodes that are not removed, this one included.
+    /// The region of each node that has not been removed, including this node.
     nodes: BTreeMap<ReplicaId, String>,
     removed: BTreeSet<ReplicaId>,
     layout: Arc<Layout>,
     placement: u64,
 }
 
-/// The order of the replicas counts, because the first one owns the partition. No replica has the ID 0.
+/// Hashes the replicas of every partition in `region`. The order of the replicas matters, because the first
+/// one owns the partition.
 fn hash_placement(layout: &Layout, region: &str) -> u64 {
     let mut bytes = Vec::new();
     for regions in &layout.partitions {
         let replicas = regions.get(region).into_iter().flatten().map(|replica| replica.0);
+        // Zero separates the partitions, because no replica has the ID 0.
         bytes.extend(replicas.chain([0]).flat_map(u16::to_le_bytes));
     }
     xxh3_64(&bytes)
 }
 
 impl Topology {
-    /// What `me` sees of a membership.
+    /// Builds the topology of `membership` as seen by the node `me`.
     #[must_use]
     pub fn new(me: Origin, membership: &Membership) -> Self {
         let nodes: BTreeMap<ReplicaId, String> = membership
@@ -47,42 +49,44 @@ impl Topology {
         Self { me, region, nodes, removed, layout: membership.layout.clone(), placement }
     }
 
-    /// This node and its start.
+    /// Returns this node's origin: its replica ID and current incarnation.
     #[must_use]
     pub fn me(&self) -> Origin {
         self.me
     }
 
-    /// This node's region.
+    /// Returns the name of this node's region.
     #[must_use]
     pub fn region(&self) -> &str {
         &self.region
     }
 
-    /// The region of a node that is not removed.
+    /// Returns the region of `replica`, or `None` if that node is unknown or removed.
     #[must_use]
     pub fn region_of(&self, replica: ReplicaId) -> Option<&str> {
         self.nodes.get(&replica).map(String::as_str)
     }
 
-    /// The cluster's number of partitions.
+    /// Returns the number of partitions in the cluster.
     #[must_use]
     pub fn partition_count(&self) -> u32 {
         self.layout.partition_count
     }
 
-    /// The newest layout that this node knows of.
+    /// Returns the newest layout version that this node knows. During rebalancing, this is the version of the
+    /// next layout.
     #[must_use]
     pub fn layout_version(&self) -> u64 {
         self.layout.newest_version()
     }
 
-    /// The version of the layout that serves.
+    /// Returns the version of the current layout, whose replicas serve reads.
     pub(super) fn serving_version(&self) -> u64 {
         self.layout.version
     }
 
-    /// A hash of the replicas that serve each partition in this region. Changes in other regions leave it as it is.
+    /// Returns a hash of the replicas that serve each partition in this region. Changes in other regions do
+    /// not affect the hash.
     pub(super) fn placement(&self) -> u64 {
         self.placement
     }
@@ -91,13 +95,13 @@ impl Topology {
         self.layout.clone()
     }
 
-    /// The replicas of a partition that receive writes, by region.
+    /// Returns the replicas that receive a partition's writes, by region.
     #[must_use]
     pub fn replicas(&self, partition: Partition) -> Option<&RegionReplicas> {
         self.layout.write_replicas(partition)
     }
 
-    /// A node serves the partition's reads.
+    /// Returns whether `replica` serves reads for the partition.
     #[must_use]
     pub fn serves(&self, replica: ReplicaId, partition: Partition) -> bool {
         self.layout
@@ -105,28 +109,29 @@ impl Topology {
             .is_some_and(|regions| regions.values().any(|replicas| replicas.contains(&replica)))
     }
 
-    /// The replicas that serve a partition.
+    /// Returns the replicas that serve reads for a partition, in all regions.
     pub(super) fn serving(&self, partition: Partition) -> impl Iterator<Item = ReplicaId> {
         let regions = self.layout.read_replicas(partition).into_iter().flat_map(BTreeMap::values);
         regions.flatten().copied()
     }
 
-    /// A change of the layout is under way.
+    /// Returns whether a layout change is in progress.
     pub(super) fn is_changing(&self) -> bool {
         self.layout.next.is_some() && !sojourn_model::injected_bug!(NextLayoutIsForgotten)
     }
 
-    /// The partitions that this node must sync, each with the groups of replicas to sync from.
+    /// Returns the partitions that this node must sync for the next layout, each with the groups of replicas
+    /// that it can sync from.
     pub(super) fn to_sync(&self) -> BTreeMap<Partition, Vec<Vec<ReplicaId>>> {
         self.layout.to_sync(self.me.replica, &self.region)
     }
 
-    /// Partitions that are not, or no longer, this node's.
+    /// Returns the partitions that are not assigned to this node.
     pub(super) fn not_held(&self) -> impl Iterator<Item = Partition> {
         self.partitions().filter(|partition| self.is_left(*partition))
     }
 
-    /// A partition is not this node's, neither by the layout that serves nor by the next one.
+    /// Returns whether neither the current layout nor the next one assigns the partition to this node.
     pub(super) fn is_left(&self, partition: Partition) -> bool {
         let me = self.me.replica;
         if sojourn_model::injected_bug!(NextLayoutIsForgotten) {
@@ -140,19 +145,21 @@ impl Topology {
         (0..self.layout.partitions.len()).filter_map(|number| u16::try_from(number).ok().map(Partition))
     }
 
-    /// A node receives the partition's writes.
+    /// Returns whether `replica` receives the partition's writes, under either the current or the next
+    /// layout.
     #[must_use]
     pub fn holds(&self, replica: ReplicaId, partition: Partition) -> bool {
         self.replicas(partition)
             .is_some_and(|regions| regions.values().any(|replicas| replicas.contains(&replica)))
     }
 
-    /// Whether a node is another member of this region.
+    /// Returns whether `replica` is another member of this node's region.
     pub(crate) fn is_neighbor(&self, replica: ReplicaId) -> bool {
         replica != self.me.replica && self.region_of(replica) == Some(&self.region)
     }
 
-    /// Whether a node is known to be removed. An unknown one may have joined recently.
+    /// Returns whether `replica` is known to have been removed. An unknown node does not count, because it
+    /// may have joined recently.
     pub(super) fn is_removed(&self, replica: ReplicaId) -> bool {
         self.removed.contains(&replica)
     }
@@ -165,13 +172,13 @@ impl Topology {
         self.nodes.keys().copied().filter(|replica| *replica != self.me.replica).collect()
     }
 
-    /// The other replicas of a partition in this region.
+    /// Returns the other replicas of a partition in this node's region.
     pub(super) fn neighbours(&self, partition: Partition) -> impl Iterator<Item = ReplicaId> {
         let replicas = self.replicas(partition).and_then(|regions| regions.get(&self.region));
         replicas.into_iter().flatten().copied().filter(|replica| *replica != self.me.replica)
     }
 
-    /// The partitions that this node and a peer both hold, ascending.
+    /// Returns the partitions that both this node and `peer` replicate, in ascending order.
     pub(super) fn shared(&self, peer: ReplicaId) -> Vec<Partition> {
         self.partitions()
             .filter(|partition| self.holds(self.me.replica, *partition) && self.holds(peer, *partition))
@@ -179,10 +186,11 @@ impl Topology {
     }
 }
 
-/// Picks one of several nodes for an origin's entries of a partition: the highest
-/// random weight (Thaler and Ravishankar, 1998). All nodes pick alike, different
-/// origins and partitions spread over the nodes, and a node that goes moves only
-/// what it had.
+/// Picks one of `candidates` for an origin's entries in a partition, by rendezvous hashing (Thaler and
+/// Ravishankar, 1998).
+///
+/// All nodes make the same choice, and different origins and partitions are spread across the candidates. If
+/// a candidate leaves, only its own assignments move.
 pub(super) fn rendezvous(
     partition: Partition,
     origin: ReplicaId,

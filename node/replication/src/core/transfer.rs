@@ -1,13 +1,13 @@
-//! Receiving full states when the sender's log no longer reaches back.
+//! Schedules incoming record transfers, for when a peer's log no longer has the entries that this node lacks.
 //!
-//! This is the last resort: both sides scan the partition to find the records that differ.
+//! A transfer is the last resort, because both nodes must scan the partition to find the records that differ.
 
 use sojourn_model::session::{Dot, Partition, ReplicaId};
 
 use super::{Context, Core, Effect};
 
 impl Core {
-    /// A peer cannot feed this node from its log.
+    /// Queues transfers from a peer whose log cannot supply this node's missing entries in `partitions`.
     pub(super) fn log_truncated(
         &mut self,
         from: ReplicaId,
@@ -23,9 +23,11 @@ impl Core {
         self.start_transfers(context);
     }
 
-    /// One place is free again. What was written meanwhile comes by comparing
-    /// vectors; so does a transfer that failed.
-    /// What it brought comes no other way, so it is confirmed to its origins here.
+    /// Handles the end of a transfer, and starts the next queued one.
+    ///
+    /// The transferred writes will not arrive as log entries, so they are confirmed to their origins here. A
+    /// later exchange of version vectors delivers the writes made during the transfer, or triggers a retry if
+    /// the transfer failed.
     pub(super) fn transfer_ended(
         &mut self,
         partition: Partition,

@@ -1,4 +1,5 @@
-//! Opens links. Each node dials every peer that it has no link to, because either of the two may have a new address.
+//! Dials peers to open replication links. Both nodes of a pair dial when they have no link, because either of
+//! them may have a new address.
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -18,21 +19,24 @@ use super::link::LinkEnd;
 use super::{Shared, hello};
 use crate::core::{Event, GONE_AFTER, Topology};
 
-/// A link to another region that lasted this long is dialed again without backoff.
+/// How long a link to another region must stay open for the reconnect backoff to be reset.
 const STABLE: Duration = Duration::from_secs(10);
 
-/// Which start of a peer a link leads to, and which of the two nodes dialed it.
+/// Identifies the peer incarnation that a link connects to, and the node that dialed the link.
 #[derive(Clone, Copy, Debug)]
 pub struct LinkOrigin {
-    /// The peer.
+    /// The peer's replica ID and incarnation.
     pub peer: Origin,
-    /// This node or the peer.
+    /// The node that dialed the link: either this node or the peer.
     pub dialer: ReplicaId,
 }
 
 impl LinkOrigin {
-    /// Whether this new link replaces an open one. If both nodes dial concurrently, both must keep the same link: that of
-    /// the lower replica ID. Should that one be dead, it is closed for silence and the other node dials again.
+    /// Returns whether this new link replaces the `open` link.
+    ///
+    /// A link to a different incarnation of the peer always replaces it. If both nodes dial concurrently,
+    /// they must keep the same link, so the one dialed by the lower replica ID wins. If that link is dead, it
+    /// closes after missed heartbeats, and the other node dials again.
     #[must_use]
     pub fn replaces(self, open: Self) -> bool {
         self.peer != open.peer || self.dialer <= open.dialer
@@ -40,7 +44,7 @@ impl LinkOrigin {
 }
 
 impl Shared {
-    /// Follows the membership: tells the core and keeps one dialler a peer.
+    /// Watches the membership. Passes each change to the core, and spawns one dial task for each new peer.
     pub(super) async fn follow_membership(self: Arc<Self>) {
         let mut membership = self.membership.clone();
         let mut dialled = BTreeSet::new();
@@ -61,7 +65,8 @@ impl Shared {
         }
     }
 
-    /// Dials a peer until it is removed or this node stops.
+    /// Keeps a link to `peer` open by redialing with exponential backoff, until the peer is removed or this
+    /// node stops.
     async fn keep_linked(self: Arc<Self>, peer: ReplicaId) {
         let (min_ms, max_ms) = (self.config.reconnect_ms_min, self.config.reconnect_ms_max);
         let mut rng = self.env.rng.fork("replication.dial");
@@ -72,15 +77,16 @@ impl Shared {
                 () = self.stopping.cancelled() => return,
                 end = self.link_with(&node) => end,
             };
-            // Neighbors that stay unlinked for `GONE_AFTER` each continue alone, so one broken connection must not cost
-            // the backoff of an earlier outage.
+            // Neighbors that have no link for `GONE_AFTER` continue without each other. Reset the backoff
+            // sooner for them, so that a single broken connection does not inherit the backoff of an earlier
+            // outage.
             let is_neighbor = self.member(self.me.replica).is_some_and(|own| own.region == node.region);
             let stable = if is_neighbor { GONE_AFTER } else { STABLE };
             if self.env.clock.monotonic().saturating_sub(began) >= stable {
                 wait_ms = min_ms;
             }
             sojourn_base::debug!(peer = %peer, reason = %end, wait_ms, "no replication link to peer; will retry");
-            // Half to all of the wait, so that nodes do not come back all at once.
+            // Wait for 50% to 100% of the backoff, so that nodes do not all reconnect at the same time.
             let jittered = rng.random_range(wait_ms / 2..=wait_ms);
             tokio::select! {
                 () = self.stopping.cancelled() => return,
@@ -90,19 +96,20 @@ impl Shared {
         }
     }
 
-    /// A node that is not removed.
+    /// Returns the membership entry of `peer`, or `None` if the peer is unknown or was removed.
     pub(crate) fn member(&self, peer: ReplicaId) -> Option<Node> {
         let membership = self.membership.borrow();
         membership.nodes.get(&peer).filter(|node| node.state != NodeState::Removed).cloned()
     }
 
-    /// A client for a node's replication service; connects on first use.
+    /// Returns a client for the replication service of `node`. The client connects on first use.
     pub(crate) fn client(&self, node: &Node) -> ReplicationServiceClient<Channel> {
         let channel = self.channels.channel(&node.address, expectation(node));
         ReplicationServiceClient::new(channel).max_decoding_message_size(self.message_bytes_max())
     }
 
-    /// Runs a link until it ends, or waits for the end of the one that the peer has dialed.
+    /// Dials `node` and runs the link until it ends. If the peer has already dialed a link, waits for that
+    /// link to end instead.
     async fn link_with(self: &Arc<Self>, node: &Node) -> LinkEnd {
         let accepted = self.state.lock().links.get(&node.replica).map(|link| link.closed.clone());
         match accepted {
@@ -112,6 +119,7 @@ impl Shared {
         LinkEnd::Closed
     }
 
+    /// Connects to `node`, exchanges `Hello` frames, and runs the link until it ends.
     async fn dial(self: &Arc<Self>, node: &Node) -> LinkEnd {
         let (mut new, frames) = self.new_link(node.replica, self.me.replica);
         let mut client = self.client(node);
@@ -123,12 +131,15 @@ impl Shared {
         let (inbound, first) = match opened.await {
             Ok(opened) => opened,
             Err(status) => {
+                // After a timeout, the cached connection may be dead without appearing closed. Use a new one
+                // next time.
                 if status.code() == Code::DeadlineExceeded {
                     self.forget_connection(node);
                 }
                 return status.into();
             }
         };
+        // The channel has already checked that the server's certificate has this name and region.
         let identity = PeerIdentity::Node { name: node.name.clone(), region: node.region.clone() };
         let membership = self.membership.borrow().clone();
         new.features = hello::Features::of(first.as_ref());
@@ -139,7 +150,7 @@ impl Shared {
         }
     }
 
-    /// Bounds connecting and the first answer.
+    /// Runs `work` with the `connect_timeout_ms` limit. Returns `DEADLINE_EXCEEDED` if the time runs out.
     pub(super) async fn in_time<T>(
         &self,
         work: impl Future<Output = Result<T, Status>>,

@@ -1,4 +1,4 @@
-//! Carries out what the core decides.
+//! Passes events to the replication core, and executes the effects that it returns.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use super::{Shared, State};
 use crate::core::{CloseReason, Effect, Event, Message};
 use crate::replica::Replica;
 
-/// Effects that take time; they run in tasks of their own.
+/// An effect that needs I/O, and therefore runs in its own task.
 enum Slow {
     ReadLog { peer: ReplicaId, link: u64, ranges: Vec<LogRange>, bytes_max: usize },
     Transfer { from: ReplicaId, partition: Partition },
@@ -19,10 +19,13 @@ enum Slow {
 }
 
 impl Shared {
-    /// Tells the core and does what it wants. Never waits.
+    /// Passes `event` to the core and executes the resulting effects. Effects that need I/O are spawned, so
+    /// this never waits for them.
     pub(crate) fn handle(self: &Arc<Self>, event: Event) {
         let now = self.env.clock.now();
         let mut slow = Vec::new();
+        // Classify the event before the core consumes it. Frequent events skip the updates that they cannot
+        // affect.
         let is_new_topology = matches!(event, Event::Topology(_));
         let may_confirm = !matches!(event, Event::Committed(_) | Event::EntriesApplied { .. });
         let may_change_leases =
@@ -49,7 +52,8 @@ impl Shared {
                     is_other
                 });
             }
-            // Under the lock, so that a link sees effects in the order they were decided.
+            // Execute the effects under the lock, so that each link sends messages in the order in which the
+            // core produced them.
             for effect in effects {
                 slow.extend(state.carry_out(effect, &*self.replica));
             }
@@ -97,6 +101,7 @@ impl Shared {
 }
 
 impl State {
+    /// Executes `effect` immediately, or returns it if it must run in its own task.
     fn carry_out(&mut self, effect: Effect, replica: &dyn Replica) -> Option<Slow> {
         match effect {
             Effect::SendEntries { to, entries, relay } => self.send(to, Outgoing::Entries { entries, relay }),
@@ -125,6 +130,8 @@ impl State {
 
     fn send(&self, to: ReplicaId, outgoing: Outgoing) {
         let Some(link) = self.links.get(&to) else { return };
+        // Close the link if its queue is full. Acknowledgments count the entries on a link, so none may be
+        // dropped silently.
         if link.sender.try_send(outgoing).is_err() {
             link.closed.cancel();
         }

@@ -1,4 +1,4 @@
-//! Who may replicate with this node.
+//! The link handshake, and the checks that decide whether a peer may replicate with this node.
 
 use sojourn_base::security::{KeyFingerprint, PeerIdentity};
 use sojourn_membership::{Membership, NodeState};
@@ -6,58 +6,58 @@ use sojourn_model::session::{Origin, ReplicaId};
 use sojourn_proto::replication::v1 as pb;
 use tonic::Status;
 
-/// The version of the protocol between nodes.
+/// The version of the replication protocol. Both ends of a link must use the same version.
 pub const PROTOCOL_VERSION: u32 = 1;
 
-/// Why a node may not replicate with this one.
+/// The reason why a peer may not replicate with this node.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The first message did not say who calls.
+    /// The first message does not identify the caller, or contains an invalid replica ID.
     #[error("the first message must identify the caller")]
     Nameless,
-    /// Another cluster's node.
+    /// The caller belongs to a different cluster.
     #[error("this node belongs to cluster {ours}, but the caller belongs to cluster {theirs}")]
     ForeignCluster {
-        /// This cluster.
+        /// This node's cluster ID.
         ours: String,
-        /// The caller's.
+        /// The caller's cluster ID.
         theirs: String,
     },
-    /// A version that this node does not speak.
+    /// The caller uses a protocol version that this node does not support.
     #[error("this node uses replication protocol version {PROTOCOL_VERSION}, but the caller uses {0}")]
     Protocol(u32),
-    /// Not in the membership, as far as this node knows.
+    /// The caller is not in this node's current view of the membership.
     #[error(
         "replica {replica} is not a member as of epoch {epoch}; it must join the cluster, or retry after \
          this node learns that it has joined"
     )]
     Unknown {
-        /// As claimed.
+        /// The replica ID that the caller claims.
         replica: ReplicaId,
-        /// This node's view of the membership.
+        /// The membership epoch that this node knows.
         epoch: u64,
     },
-    /// Fenced for ever.
+    /// The caller was removed from the cluster, and is permanently fenced.
     #[error(
         "replica {0} was removed from the cluster; it can rejoin only as a new node, with an empty data \
          directory"
     )]
     Removed(ReplicaId),
-    /// The certificate names another node than the membership does.
+    /// The name or region in the caller's certificate does not match the caller's membership entry.
     #[error("the certificate does not belong to replica {0}")]
     Certificate(ReplicaId),
-    /// The caller's cluster key is not this node's, so that neither finds the other's sessions.
+    /// The two nodes have different cluster keys, so neither could find the other's sessions.
     #[error(
         "WRONG_CLUSTER_KEY: this node's cluster key has fingerprint {ours}, but the caller's key has \
          {theirs}; compare keys.cluster_key_file on both nodes"
     )]
     ClusterKey {
-        /// The fingerprint of this node's key.
+        /// The fingerprint of this node's cluster key.
         ours: KeyFingerprint,
-        /// That of the caller's.
+        /// The fingerprint of the caller's cluster key.
         theirs: KeyFingerprint,
     },
-    /// The caller uses this node's own replica id.
+    /// The caller uses this node's own replica ID.
     #[error(
         "replica {0} is this node's own ID; the caller may be running on a copy of this node's data directory"
     )]
@@ -69,6 +69,7 @@ impl From<Refusal> for Status {
         let message = refusal.to_string();
         match refusal {
             Refusal::Nameless => Self::invalid_argument(message),
+            // The caller may have just joined, so return a status that it can retry.
             Refusal::Unknown { .. } => Self::unavailable(message),
             Refusal::ForeignCluster { .. } | Refusal::Certificate(_) => Self::permission_denied(message),
             Refusal::Protocol(_) | Refusal::Removed(_) | Refusal::Itself(_) | Refusal::ClusterKey { .. } => {
@@ -78,7 +79,7 @@ impl From<Refusal> for Status {
     }
 }
 
-/// Says who `me` is, and what it knows of the membership.
+/// Builds the `Caller` message that identifies `me` to a peer, with the cluster ID and the membership epoch.
 #[must_use]
 pub fn caller(membership: &Membership, me: Origin) -> pb::Caller {
     pb::Caller {
@@ -89,7 +90,7 @@ pub fn caller(membership: &Membership, me: Origin) -> pb::Caller {
     }
 }
 
-/// The first frame of a link, from either side.
+/// Builds the `Hello` frame, which each side sends first on a new link.
 #[must_use]
 pub fn hello(membership: &Membership, me: Origin) -> pb::Frame {
     let key = membership.keys.get(&me.replica);
@@ -104,10 +105,11 @@ pub fn hello(membership: &Membership, me: Origin) -> pb::Frame {
     pb::Frame { kind: Some(pb::frame::Kind::Hello(hello)), traces: Vec::new() }
 }
 
-/// Checks a caller against the membership and the identity in its certificate.
+/// Checks `caller` against the membership and against the `identity` in its certificate. Returns the caller's
+/// origin.
 ///
 /// # Errors
-/// Why it may not replicate with this node.
+/// Returns the reason why the caller may not replicate with this node.
 pub fn check_caller(
     membership: &Membership,
     me: ReplicaId,
@@ -135,7 +137,7 @@ pub fn check_caller(
     Ok(Origin { replica, incarnation: caller.incarnation })
 }
 
-/// What a peer's release supports, as it reports in the first frame of a link.
+/// The optional features that a peer's release supports, as reported in its `Hello` frame.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Features {
     pub(super) opens_sealed_ids: bool,
@@ -156,10 +158,11 @@ impl Features {
     }
 }
 
-/// Checks the first frame of a link.
+/// Validates the first frame of a link: the peer's identity, cluster key fingerprint and protocol version.
+/// Returns the peer's origin.
 ///
 /// # Errors
-/// Why the peer may not replicate with this node.
+/// Returns the reason why the peer may not replicate with this node.
 pub fn check_hello(
     membership: &Membership,
     me: ReplicaId,
@@ -170,7 +173,7 @@ pub fn check_hello(
         return Err(Refusal::Nameless);
     };
     let origin = check_caller(membership, me, hello.caller.as_ref(), identity)?;
-    // A node of an earlier release tells none, and is let in as it was.
+    // Nodes of older releases send no fingerprint, and are accepted without this check.
     let theirs = KeyFingerprint::from_bytes(&hello.key_fingerprint);
     if let (Some(ours), Some(theirs)) = (membership.keys.get(&me).copied(), theirs)
         && ours != theirs

@@ -1,4 +1,4 @@
-//! One open link: registers it with the core and takes what comes in.
+//! Runs one replication link: registers it with the core, and processes its incoming frames.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,8 +20,8 @@ use crate::batch::{self, BatchContext, BatchLimits};
 use crate::core::Event;
 use crate::incoming_batch::IncomingBatch;
 
-/// Messages that wait for a link's stream. Entries are bounded in bytes by the
-/// core; this bounds everything else. A link that cannot keep up is closed.
+/// Maximum number of messages in a link's send queue. The link is closed if the queue overflows. The core
+/// limits log entries by size, so this limit matters only for other messages.
 const QUEUE_MESSAGES_MAX: usize = 65_536;
 
 /// Why a link ended.
@@ -41,7 +41,7 @@ pub(super) enum LinkEnd {
     Apply(#[from] crate::replica::ReplicaError),
 }
 
-/// A link whose stream exists but whose peer has not said who it is.
+/// A link that has an outgoing stream, but is not yet registered with the core.
 pub(super) struct NewLink {
     pub(super) features: hello::Features,
     dialer: ReplicaId,
@@ -50,7 +50,7 @@ pub(super) struct NewLink {
 }
 
 impl Shared {
-    /// A link to `to` and the frames to send on it.
+    /// Creates a pending link to peer `to`. Returns the link and its stream of outgoing frames.
     pub(super) fn new_link(
         &self,
         to: ReplicaId,
@@ -77,7 +77,7 @@ impl Shared {
         (NewLink { features: hello::Features::default(), dialer, sender, closed }, frames)
     }
 
-    /// Runs a link until it ends.
+    /// Registers the link, and processes its incoming frames until it closes.
     pub(super) async fn run_link(
         self: &Arc<Self>,
         peer: Origin,
@@ -100,19 +100,21 @@ impl Shared {
             end = self.take_all(peer, id, &mut inbound) => end,
         };
         self.unregister(peer.replica, id);
-        // Why this node closes one is told where that is decided.
+        // If this node closed the link, the code that made that decision logs the reason.
         if !matches!(end, LinkEnd::Closed) {
             sojourn_base::info!(peer = %peer.replica, reason = %end, "replication link closed");
         }
         end
     }
 
-    /// Returns the link's number; none if an open link stays instead.
+    /// Adds the link to the open links, and notifies the core. Returns the new link ID, or `None` if an
+    /// existing link to the peer takes precedence.
     fn register(self: &Arc<Self>, peer: Origin, new: NewLink) -> Option<u64> {
         let NewLink { features, dialer, sender, closed } = new;
         let origin = LinkOrigin { peer, dialer };
         let is_outdated = !features.supports_generations;
-        // The core must hear of concurrent links in the order in which they replace each other.
+        // The core must see concurrent links in the order in which they replace each other. The state lock
+        // cannot ensure that, because it is released before the events are handled.
         let _in_order = self.registering.lock();
         let id = {
             let mut state = self.state.lock();
@@ -136,9 +138,12 @@ impl Shared {
             supports_recovery: features.supports_recovery,
         });
         self.handle(Event::Connected { peer, link: id });
+        // The peer dialed this link, which does not prove that this node can dial the peer. A probe checks
+        // that.
         if dialer == peer.replica {
             self.handle(Event::Dialable { peer: peer.replica, link: id, is_dialable: false });
-            // This also opens the connection, so that the first lookup there takes only one round trip.
+            // The probe also opens the connection, so that the first lookup on this peer takes only one round
+            // trip.
             self.probe(peer.replica, self.env.clock.monotonic());
         }
         Some(id)
@@ -147,6 +152,7 @@ impl Shared {
     fn unregister(self: &Arc<Self>, peer: ReplicaId, id: u64) {
         {
             let mut state = self.state.lock();
+            // Compare the IDs, because a newer link to the same peer may have replaced this one.
             if state.links.get(&peer).is_some_and(|link| link.id == id)
                 && let Some(link) = state.links.remove(&peer)
             {
@@ -188,8 +194,9 @@ impl Shared {
         match wire::decode(frame)? {
             Inbound::Batch(bytes) => {
                 let limits = BatchLimits {
-                    // Twice this node's own limit, so that nodes may be reconfigured one by one.
-                    // One Redis key may be larger than that, and is sent in a batch of its own.
+                    // Accept twice this node's own limits, so that a rolling restart can change the settings.
+                    // Accept at least 2 MiB, because one large Redis key can exceed the limit and is sent in
+                    // its own batch.
                     raw_bytes_max: (self.config.batch_bytes_max * 2).max(2 << 20),
                     entries_max: self.config.batch_entries_max * 2,
                 };
@@ -198,6 +205,8 @@ impl Shared {
                 self.take_batch(peer, id, decoded).await
             }
             Inbound::Message(message) => {
+                // Record confirmations before handling the event, which wakes the tasks that wait for
+                // coverage.
                 self.acks.hear(self.me, peer.replica, &message);
                 self.handle(Event::Received { from: peer.replica, link: id, message });
                 Ok(())
@@ -225,7 +234,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Aside, so that the link takes more entries meanwhile: all of them share the next sync.
+    /// Waits for the next log sync, and then has the core confirm `dots`. Runs in its own task, so that the
+    /// link keeps receiving entries, which can share the same sync.
     async fn confirm_once_synced(self: Arc<Self>, dots: Vec<(Partition, Dot)>) {
         match self.replica.synced().await {
             Ok(()) => self.handle(Event::EntriesSynced(dots)),

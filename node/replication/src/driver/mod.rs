@@ -1,4 +1,4 @@
-//! Runs the core: links, timers, log reads, transfers.
+//! Runs the pure replication core, and performs its I/O: links, timers, log reads and transfers.
 
 mod dial;
 mod effects;
@@ -43,15 +43,15 @@ use super::lane::Lanes;
 use super::region::Region;
 use super::replica::{Replica, SyncReports};
 
-/// Pause between looks at what peers have yet to take from a node that stops.
+/// How often a node that is shutting down checks whether its peers have received its writes.
 const HANDED_OVER_POLL: Duration = Duration::from_millis(5);
 
-/// Replication of one node.
+/// The handle to a node's replication subsystem. Dropping it stops replication.
 pub struct Replication {
     pub(crate) shared: Arc<Shared>,
 }
 
-/// What all tasks of replication share.
+/// The state that all replication tasks share.
 pub(crate) struct Shared {
     pub(crate) me: Origin,
     pub(crate) replica: Arc<dyn Replica>,
@@ -59,21 +59,22 @@ pub(crate) struct Shared {
     pub(crate) config: ReplicationConfig,
     pub(crate) env: Environment,
     pub(crate) acks: Acks,
-    /// Wakes whoever waits for what this node knows of others.
+    /// Notified after every core event, because the event may have changed what this node knows about its
+    /// peers.
     pub(crate) learned: Notify,
     pub(crate) forwards: Lanes<ForwardMethod>,
     pub(crate) key_lanes: Lanes<KeysMethod>,
     pub(crate) key_handler: OnceLock<Weak<dyn KeyHandler>>,
     pub(crate) region: Region,
-    /// The cluster stores records that the last release cannot read.
+    /// Set once the cluster stores records with generations, which the previous release cannot read.
     needs_generations: AtomicBool,
     pub(crate) broadcasts: super::broadcast::Broadcasts,
     pub(crate) stopping: CancellationToken,
-    /// Answered by the task that pushes this node's writes, once it has pushed all that are made.
+    /// Sends barriers to the push task, which completes each barrier once it has pushed all committed writes.
     push_barriers: mpsc::UnboundedSender<oneshot::Sender<()>>,
     channels: Arc<dyn PeerChannels>,
     reports: Arc<dyn SyncReports>,
-    /// A report to the membership is under way.
+    /// Set while a sync report to the membership module is in progress.
     reporting: AtomicBool,
     pub(crate) sent: Arc<SentBytes>,
     registering: Mutex<()>,
@@ -81,12 +82,14 @@ pub(crate) struct Shared {
     pub(crate) state: Mutex<State>,
 }
 
+/// The replication core and the open links, guarded by one lock.
 pub(crate) struct State {
     pub(crate) core: Core,
     rng: StdRng,
     links: BTreeMap<ReplicaId, OpenLink>,
     links_opened: u64,
-    /// For each peer that has been linked since the start, whether it last ran a release without generations.
+    /// Whether each peer's release lacked support for generations when its link last opened. Contains every
+    /// peer that has connected since this node started.
     is_outdated: BTreeMap<ReplicaId, bool>,
 }
 
@@ -96,14 +99,14 @@ struct OpenLink {
     features: hello::Features,
     sender: mpsc::Sender<Outgoing>,
     closed: CancellationToken,
-    /// When the peer last responded to a forwarded request or a probe.
+    /// The monotonic time at which the peer last responded to a forwarded request or a probe.
     responded_at: Duration,
     probe: Option<probe::Probe>,
 }
 
 impl Replication {
-    /// Starts replication: links to all nodes, push, gossip, transfers, fetching.
-    /// The settings must have passed [`ReplicationConfig::validate`].
+    /// Starts replication for any `Replica` implementation. Spawns the tasks that dial peers, push writes,
+    /// gossip, and repair records. `config` must have passed [`ReplicationConfig::validate`].
     #[must_use]
     pub fn start_with(
         replica: Arc<dyn Replica>,
@@ -160,87 +163,93 @@ impl Replication {
         Arc::new(Self { shared })
     }
 
-    /// How every other node does, as this one sees it.
+    /// Returns the replication status of every peer, as this node sees it.
     #[must_use]
     pub fn peers(&self) -> Vec<PeerState> {
         let now = self.shared.env.clock.monotonic();
         self.shared.state.lock().core.peers(now, &*self.shared.replica)
     }
 
-    /// How old the writes may be that this node lacks; see [`Core::lag`].
+    /// Returns the replication lag: the maximum age of the writes that this node may be missing. See
+    /// [`Core::lag`].
     #[must_use]
     pub fn lag(&self) -> Duration {
         let now = self.shared.env.clock.monotonic();
         self.shared.state.lock().core.lag(now)
     }
 
-    /// How many entries this node knows that it lacks.
+    /// Returns the number of log entries that this node knows it is missing.
     #[must_use]
     pub fn missing_entries(&self) -> u64 {
         self.shared.state.lock().core.missing_entries(&*self.shared.replica)
     }
 
-    /// Whether every member has reported since this node's start that it supports generations. A node cannot go back to
-    /// the last release afterwards, because that release does not open its data.
+    /// Returns whether every peer has reported support for generations since this node started. Such a peer
+    /// cannot be downgraded, because the previous release does not open its data directory.
     pub fn all_support_generations(&self) -> bool {
         let state = self.shared.state.lock();
         state.core.topology().peers().iter().all(|peer| state.is_outdated.get(peer) == Some(&false))
     }
 
-    /// Rejects links with nodes of the last release from now on.
+    /// Rejects all future links with nodes whose release does not support generations.
     pub fn require_generations(&self) {
         self.shared.needs_generations.store(true, Ordering::Release);
     }
 
-    /// Of how many partitions a peer holds other records, though both know of the same writes.
+    /// Returns the number of partitions whose records differ from a peer's even though the version vectors
+    /// are equal.
     #[must_use]
     pub fn differing_partitions(&self) -> usize {
         self.shared.state.lock().core.differing_partitions()
     }
 
-    /// How far this node has handed over partitions that are no longer its own.
+    /// Returns the handover progress of the partitions that are no longer assigned to this node.
     #[must_use]
     pub fn handover(&self) -> Handover {
         self.shared.state.lock().core.handover(&*self.shared.replica)
     }
 
-    /// How many partitions this node must hold before the next layout serves, and how many it does.
+    /// Returns the number of partitions that this node must sync for the next layout, and the number that it
+    /// has synced. Returns `None` if no sync is in progress.
     #[must_use]
     pub fn sync_progress(&self) -> Option<(usize, usize)> {
         self.shared.state.lock().core.sync_progress()
     }
 
-    /// Follows how this node stands to the other nodes of its region.
+    /// Subscribes to changes in this node's connectivity to the other nodes of its region.
     #[must_use]
     pub fn company(&self) -> watch::Receiver<Company> {
         self.shared.company.subscribe()
     }
 
-    /// Bytes sent to nodes of other regions on links since the start, before TLS.
+    /// Returns the bytes sent on links to other regions since startup, excluding TLS overhead.
     #[must_use]
     pub fn wan_sent_bytes_total(&self) -> u64 {
         self.shared.sent.wan()
     }
 
-    /// Bytes sent to other nodes, by what they were for.
+    /// Returns the counters of bytes sent to other nodes, by traffic type.
     #[must_use]
     pub fn sent_bytes(&self) -> &SentBytes {
         &self.shared.sent
     }
 
-    /// Waits until the peers that are linked have taken all that was written here, and all that
-    /// this node was to pass on, up to now: so that it is theirs to serve when this node has gone.
+    /// Waits until all linked peers have received the writes that this node has accepted, or had to relay, so
+    /// far. Call this before shutdown, so that the peers can serve those writes afterward.
     pub async fn handed_over(&self) {
         let shared = &self.shared;
         let (pushed, barrier) = oneshot::channel();
-        // An error means that replication has ended, and then there is nothing to wait for.
+        // An error means that replication has stopped, so there is nothing to wait for.
         if shared.push_barriers.send(pushed).is_err() || barrier.await.is_err() {
             return;
         }
-        // Not before the barrier: what a peer lacks is dated by when it was pushed.
+        // Read the clock after the barrier, because a peer's lag is measured from the time at which an entry
+        // was pushed.
         let asked_at = shared.env.clock.monotonic();
         loop {
             let waited_ms = shared.env.clock.monotonic().saturating_sub(asked_at).as_millis();
+            // Ignore entries that were pushed after the barrier. Otherwise, steady traffic could prolong the
+            // wait indefinitely.
             let is_due = |peer: &PeerState| peer.lag_entries > 0 && u128::from(peer.lag_ms) >= waited_ms;
             if !self.peers().iter().any(|peer| peer.connected && is_due(peer)) {
                 return;
@@ -249,7 +258,7 @@ impl Replication {
         }
     }
 
-    /// Closes all links and ends all tasks.
+    /// Closes all links and stops all replication tasks.
     #[allow(clippy::unused_async, reason = "the node's parts stop alike")]
     pub async fn shutdown(&self) {
         self.shared.stopping.cancel();
@@ -271,19 +280,19 @@ impl Shared {
         self.membership.borrow().clone()
     }
 
-    /// Says who this node is.
+    /// Returns the `Caller` message that identifies this node in requests to peers.
     pub(crate) fn caller(&self) -> pb::Caller {
         hello::caller(&self.membership(), self.me)
     }
 
-    /// The largest message on any of the streams.
+    /// Returns the maximum size of a gRPC message on any replication stream, in bytes.
     pub(crate) fn message_bytes_max(&self) -> usize {
-        // Batches may grow by their framing, and peers may be configured with more.
-        // The largest record must fit whatever the settings are.
+        // Allow four times the configured size, because framing adds bytes and peers may have higher limits.
+        // The minimum of 4 MiB ensures that the largest record fits with any settings.
         (4 * self.config.batch_bytes_max.max(self.config.transfer_chunk_bytes_max)).max(4 << 20)
     }
 
-    /// Links that are open now, by replica id.
+    /// Returns the IDs of the peers that have an open link.
     pub(crate) fn connected(&self) -> Vec<ReplicaId> {
         self.state.lock().links.keys().copied().collect()
     }
@@ -292,12 +301,13 @@ impl Shared {
         self.state.lock().links.contains_key(&peer)
     }
 
-    /// Whether a linked peer serves `Reconcile`.
+    /// Returns whether `peer` has an open link and implements the `Reconcile` RPC.
     pub(crate) fn supports_recovery(&self, peer: ReplicaId) -> bool {
         self.state.lock().links.get(&peer).is_some_and(|link| link.features.supports_recovery)
     }
 
-    /// As the peer has said when its link was opened.
+    /// Returns whether `peer` has an open link and reported in its handshake that it can decrypt encrypted
+    /// session IDs.
     pub(crate) fn opens_sealed_ids(&self, peer: ReplicaId) -> bool {
         self.state.lock().links.get(&peer).is_some_and(|link| link.features.opens_sealed_ids)
     }

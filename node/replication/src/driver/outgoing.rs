@@ -1,4 +1,5 @@
-//! What a link sends: what has piled up becomes one batch, nothing waits for more.
+//! Encodes a link's outgoing frames. Entries that are already queued are combined into one batch, but a batch
+//! never waits for more entries.
 
 use std::sync::Arc;
 
@@ -13,32 +14,33 @@ use super::wire;
 use crate::batch;
 use crate::core::Message;
 
-/// Something to send on a link.
+/// An item in a link's send queue: either log entries or a protocol message.
 pub(super) enum Outgoing {
     Entries { entries: Vec<Arc<LogEntry>>, relay: bool },
     Message(Message),
 }
 
-/// How one link sends.
+/// The encoder, batch limits and byte counters for the sending side of one link.
 pub(super) struct Sending {
     pub(super) encoder: batch::Encoder,
     pub(super) entries_max: usize,
     pub(super) bytes_max: usize,
     pub(super) compress_bytes_min: usize,
     pub(super) sent: Arc<SentBytes>,
-    /// The peer is in another region.
+    /// Whether the peer is in another region.
     pub(super) is_remote: bool,
 }
 
 struct State {
     queue: mpsc::Receiver<Outgoing>,
-    /// Taken from the queue, did not fit the batch before it.
+    /// An item that was dequeued but could not join the previous batch. It is sent next.
     next: Option<Outgoing>,
     sending: Sending,
     closed: CancellationToken,
 }
 
-/// The frames of a link, `first` before all others; ends when the link is closed.
+/// Returns the stream of a link's outgoing frames, starting with `first`. The stream ends when the link is
+/// closed.
 pub(super) fn frames(
     first: pb::Frame,
     queue: mpsc::Receiver<Outgoing>,
@@ -69,6 +71,7 @@ impl State {
         })
     }
 
+    /// Encodes `entries` as one batch, together with as many queued entries as fit the batch limits.
     fn batch(&mut self, mut entries: Vec<Arc<LogEntry>>, relay: bool) -> pb::Frame {
         let cost = |entries: &[Arc<LogEntry>]| -> usize {
             entries.iter().map(|entry| entry.fragment.len() + 24).sum()
@@ -85,6 +88,8 @@ impl State {
                     entries.extend(more);
                 }
                 other => {
+                    // Stop at the first item that cannot join the batch, which preserves the order of the
+                    // queue.
                     self.next = Some(other);
                     break;
                 }

@@ -1,8 +1,9 @@
-//! Checks that this node can reach a linked peer with requests of its own.
+//! Probes a linked peer to check that it responds to this node's requests.
 //!
-//! A link does not show that. The peer may have dialed it from a new address that this node cannot resolve yet, or the
-//! peer may be frozen, which closes the link only after seconds. A write that is forwarded to such a peer cannot be
-//! repeated elsewhere, because it may still be applied. So the peer must respond to an empty fetch first.
+//! An open link does not prove that. The peer may have dialed the link from a new address that this node
+//! cannot resolve yet. The peer may also be frozen, which closes the link only after several seconds. A write
+//! that is forwarded to such a peer cannot be retried elsewhere, because it may still be applied. The peer
+//! must therefore respond to an empty fetch first.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,30 +18,34 @@ use crate::core::Event;
 use crate::fetch::{FetchError, Wanted};
 use crate::reach::SILENCE_MAX;
 
-/// A neighbor that was heard more recently needs no probe. Only writes within this time after a freeze can hang.
+/// How long a neighbor may be silent before it must be probed. Only writes that are forwarded within this
+/// time after the neighbor freezes can hang.
 const QUIET_MAX: Duration = Duration::from_millis(20);
 
-/// A starting peer dials a moment before it serves, so the first retry is early.
+/// Initial backoff between probe attempts. It is short because a starting peer dials just before it accepts
+/// requests.
 const RETRY_MIN: Duration = Duration::from_millis(10);
 
-/// A probe that has not succeeded yet.
+/// The state of a probe that is still in progress.
 #[derive(Clone)]
 pub(crate) struct Probe {
-    /// Since when the peer owes a response.
+    /// The monotonic time since which this node has been waiting for a response from the peer.
     since: Duration,
     pub(super) has_failed: bool,
     succeeded: CancellationToken,
 }
 
 impl Replication {
-    /// Whether a linked peer responds now. Probes it if it has been quiet, and waits at most [`Self::patience`].
+    /// Returns whether `peer` has an open link and is responding. Probes the peer if it has been silent, and
+    /// waits at most [`Self::suspicion_timeout`] for the response.
     pub async fn is_responsive(&self, peer: ReplicaId) -> bool {
         let shared = &self.shared;
         let now = shared.env.clock.monotonic();
         {
             let state = shared.state.lock();
             let Some(link) = state.links.get(&peer) else { return false };
-            // A probe of another region would double the latency, so there only a missed heartbeat counts.
+            // A probe would double the latency of a cross-region request, so probe such a peer only after a
+            // missed heartbeat.
             let quiet_max = match state.core.topology().is_neighbor(peer) {
                 true => QUIET_MAX,
                 false => Duration::from_millis(shared.config.heartbeat_ms) + SILENCE_MAX,
@@ -51,17 +56,19 @@ impl Replication {
             }
         }
         let Some(probe) = shared.probe(peer, now) else { return false };
+        // The timeout runs from the start of the probe, so later requests do not each wait for the full time.
         let left = (probe.since + self.patience(peer)).saturating_sub(now);
         tokio::time::timeout(left, probe.succeeded.cancelled()).await.is_ok()
     }
 
-    /// Notes that a peer has left a request unanswered for [`Self::patience`].
+    /// Marks `peer` as suspect, after it has left a request unanswered for [`Self::suspicion_timeout`].
     pub fn suspect(&self, peer: ReplicaId) {
+        // Backdate the probe, so that the peer counts as suspect immediately.
         let since = self.shared.env.clock.monotonic().saturating_sub(self.patience(peer));
         self.shared.probe(peer, since);
     }
 
-    /// Whether a peer has owed a response for longer than [`Self::patience`].
+    /// Returns whether `peer` has failed to respond for longer than [`Self::suspicion_timeout`].
     pub fn is_suspect(&self, peer: ReplicaId) -> bool {
         let since =
             self.shared.state.lock().links.get(&peer).and_then(|link| Some(link.probe.as_ref()?.since));
@@ -70,7 +77,7 @@ impl Replication {
 }
 
 impl Shared {
-    /// Notes a response from a peer.
+    /// Records the current time as the last time at which `peer` responded.
     pub(crate) fn note_response(&self, peer: ReplicaId) {
         let now = self.env.clock.monotonic();
         if let Some(link) = self.state.lock().links.get_mut(&peer) {
@@ -78,20 +85,23 @@ impl Shared {
         }
     }
 
-    /// Whether a request to a peer has a chance: it is linked, and no probe has just failed.
+    /// Returns whether a request to `peer` may succeed: the peer has an open link, and is not failing a
+    /// probe.
     pub(crate) fn is_reachable(&self, peer: ReplicaId) -> bool {
         let state = self.state.lock();
         state.links.get(&peer).is_some_and(|link| link.probe.as_ref().is_none_or(|probe| !probe.has_failed))
     }
 
-    /// A connection from before a network partition can look open long after the heal, and so can its streams.
+    /// Drops the cached connection to `node` and closes the request streams to it. A connection from before a
+    /// network partition, and its streams, can appear open long after the partition heals.
     pub(super) fn forget_connection(&self, node: &Node) {
         self.channels.forget(&node.address, &expectation(node));
         self.forwards.close(node.replica);
         self.key_lanes.close(node.replica);
     }
 
-    /// The running probe of a linked peer, or a new one.
+    /// Returns the probe of `peer` that is in progress, or starts a new one. Returns `None` if the peer has
+    /// no open link.
     pub(crate) fn probe(self: &Arc<Self>, peer: ReplicaId, since: Duration) -> Option<Probe> {
         let mut state = self.state.lock();
         let link = state.links.get_mut(&peer)?;
@@ -106,10 +116,12 @@ impl Shared {
         link.probe.clone()
     }
 
+    /// Sends empty fetches to `peer`, with exponential backoff, until one succeeds.
     async fn run_probe(self: Arc<Self>, peer: ReplicaId, link: u64) {
         let mut retry = RETRY_MIN;
         while let Err(error) = self.fetch_from(peer, &[], Wanted::State).await {
             sojourn_base::debug!(%peer, %error, "a connected peer is not responding to requests");
+            // Compare the link IDs, because a newer link to the peer has its own probe.
             if let Some(open) = self.state.lock().links.get_mut(&peer).filter(|open| open.id == link) {
                 open.probe.iter_mut().for_each(|probe| probe.has_failed = true);
             }

@@ -1,4 +1,4 @@
-//! What this node has sent to others.
+//! Counters for the bytes that this node sends to other nodes.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -6,33 +6,34 @@ use prost::Message;
 use sojourn_proto::replication::v1 as pb;
 use sojourn_proto::replication::v1::frame::Kind;
 
-/// gRPC's message prefix and HTTP/2's frame header, in bytes.
+/// The overhead of one message in bytes: gRPC's message prefix plus HTTP/2's frame header.
 pub(super) const FRAMING_BYTES: u64 = 5 + 9;
 
-/// Bytes sent since the start, before TLS.
+/// The bytes sent to other nodes since startup, by traffic type and excluding TLS overhead.
 #[derive(Debug, Default)]
 pub struct SentBytes {
     writes: AtomicU64,
     gossip: AtomicU64,
     repair: AtomicU64,
-    /// Of writes and gossip, what went to other regions.
+    /// The bytes of write and gossip traffic that went to other regions.
     wan: AtomicU64,
 }
 
 impl SentBytes {
-    /// Log entries and their confirmations.
+    /// Returns the bytes sent for log entries, their acknowledgments and their confirmations.
     #[must_use]
     pub fn writes(&self) -> u64 {
         self.writes.load(Ordering::Relaxed)
     }
 
-    /// Heartbeats, version vectors, digests.
+    /// Returns the bytes sent for heartbeats, version vectors, digests and other control messages.
     #[must_use]
     pub fn gossip(&self) -> u64 {
         self.gossip.load(Ordering::Relaxed)
     }
 
-    /// Whole records for peers that lack them, and the sketches that find out which.
+    /// Returns the bytes sent for record fetches and transfers, including the sketches that find differing
+    /// records.
     #[must_use]
     pub fn repair(&self) -> u64 {
         self.repair.load(Ordering::Relaxed)

@@ -1,4 +1,4 @@
-//! The replication service: what other nodes call.
+//! The gRPC replication service, which handles requests from other nodes.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use crate::fetch::{self, Wanted};
 use crate::forward::ForwardHandler;
 use crate::transfer::TransferOut;
 
-/// The replication service as tonic serves it.
+/// The tonic server for the replication service.
 pub type ReplicationServer = ReplicationServiceServer<Service>;
 
-/// See [`ReplicationServer`].
+/// The request handlers behind [`ReplicationServer`].
 pub struct Service {
     shared: Arc<Shared>,
     forwarded: Arc<dyn ForwardHandler>,
@@ -32,7 +32,8 @@ pub struct Service {
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send + 'static>>;
 
 impl Replication {
-    /// The service for other nodes; `forwarded` answers client calls they pass on.
+    /// Creates the gRPC service for other nodes. `forward_handler` handles the client requests that they
+    /// forward.
     #[must_use]
     pub fn service(&self, forwarded: Arc<dyn ForwardHandler>) -> ReplicationServer {
         let service = Service { shared: self.shared.clone(), forwarded };
@@ -50,6 +51,7 @@ impl Service {
         check_caller(&self.shared.membership(), self.shared.me.replica, caller, identity)
     }
 
+    /// Authorizes the caller, validates the partition number, and starts an outgoing transfer.
     fn begin_transfer(
         &self,
         caller: Option<&pb::Caller>,
@@ -73,7 +75,8 @@ impl Service {
         ))
     }
 
-    /// For streams that do not name their caller: the certificate must be a member's.
+    /// Checks that the certificate belongs to a current member, and returns its replica ID. Used for streams
+    /// that carry no `Caller` message.
     fn check_identity(&self, identity: &PeerIdentity) -> Result<ReplicaId, Status> {
         let PeerIdentity::Node { name, region } = identity else {
             return Err(Status::permission_denied(format!(
@@ -82,6 +85,7 @@ impl Service {
         };
         let membership = self.shared.membership();
         let mut named = membership.nodes.values().filter(|node| node.name == *name && node.region == *region);
+        // A removed node can have the same name and region as the node that replaced it.
         let member = named.find(|node| node.state != NodeState::Removed);
         member.map(|node| node.replica).ok_or_else(|| {
             let epoch = membership.epoch;
@@ -105,7 +109,7 @@ impl ReplicationService for Service {
         let features = hello::Features::of(first.as_ref());
         let peer = check_hello(&shared.membership(), shared.me.replica, first, &identity).inspect_err(
             |refusal| match refusal {
-                // The membership tells of it once, not each time that the caller tries again.
+                // The membership module logs this mismatch once. A warning here would repeat on every retry.
                 Refusal::ClusterKey { .. } => {
                     sojourn_base::debug!(caller = %identity, %refusal, "rejected a replication link")
                 }

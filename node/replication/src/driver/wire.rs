@@ -1,4 +1,4 @@
-//! Between the core's messages and frames.
+//! Converts between the replication core's messages and protobuf frames.
 
 use std::sync::Arc;
 
@@ -14,12 +14,12 @@ use crate::core::{
 };
 use crate::vectors;
 
-/// A frame that is not understood.
+/// A received frame is malformed or has an unknown type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the frame is malformed or has an unknown type")]
 pub(super) struct FrameError;
 
-/// What a frame carries after the first.
+/// The content of a frame received after the handshake.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Inbound {
     Batch(Bytes),
@@ -30,7 +30,7 @@ pub(super) fn frame(kind: Kind) -> pb::Frame {
     pb::Frame { kind: Some(kind), traces: Vec::new() }
 }
 
-/// A batch of entries, with the traces of those whose writes are traced.
+/// Builds a frame from an encoded batch, and attaches the trace context of each traced entry.
 pub(super) fn batch(encoded: Bytes, entries: &[Arc<LogEntry>]) -> pb::Frame {
     let trace = |(at, entry): (usize, &Arc<LogEntry>)| {
         let (entry, traceparent) = (u32::try_from(at).ok()?, entry.trace.as_ref()?.to_string());
@@ -40,7 +40,7 @@ pub(super) fn batch(encoded: Bytes, entries: &[Arc<LogEntry>]) -> pb::Frame {
     pb::Frame { kind: Some(Kind::Batch(encoded)), traces }
 }
 
-/// Gives entries of a batch back the traces that came with them.
+/// Attaches the trace contexts received in a frame to the decoded entries that they belong to.
 pub(super) fn tie(entries: &mut [LogEntry], told: Vec<pb::EntryTrace>) {
     for pb::EntryTrace { entry, traceparent } in told {
         let entry = usize::try_from(entry).ok().and_then(|at| entries.get_mut(at));
@@ -112,10 +112,12 @@ pub(super) fn encode(message: Message) -> pb::Frame {
 
 pub(super) fn decode(frame: pb::Frame) -> Result<Inbound, FrameError> {
     let message = match frame.kind.ok_or(FrameError)? {
+        // `Hello` is valid only as the first frame, which the handshake has already consumed.
         Kind::Hello(_) => return Err(FrameError),
         Kind::Batch(bytes) => return Ok(Inbound::Batch(bytes)),
         Kind::BatchAck(pb::BatchAck { entries }) => Message::BatchAck { entries },
         Kind::Applied(pb::Applied { incarnation, dots }) => {
+            // The list is flat: partition numbers alternate with sequence numbers.
             let pairs = dots.as_chunks::<2>().0.iter();
             let dots = pairs.map(|[number, seq]| Ok((partition(*number)?, *seq)));
             Message::Applied(Applied { incarnation, dots: dots.collect::<Result<_, FrameError>>()? })

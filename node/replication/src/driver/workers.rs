@@ -1,4 +1,5 @@
-//! The tasks that run as long as the node does.
+//! The background tasks of replication: ticking the core, pushing writes, completing partial records and
+//! expiring idle sessions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,14 +14,14 @@ use crate::fetch::{COMPLETED_KEYS_MAX, Wanted, by_partition, complete, nearest_f
 use crate::lapse::lapse_idle;
 use crate::release::compare_records;
 
-/// How long no record must have become partial before all partial ones are tried again.
+/// How long to wait without a new partial record before retrying all partial records.
 const PARTIALS_RETRY: Duration = Duration::from_secs(1);
 
-/// How long writes gather that nobody waits for.
+/// How long to collect writes into one batch before the next push, if no request is waiting for them.
 const PUSH_PAUSE: Duration = Duration::from_millis(1);
 
 impl Shared {
-    /// Ticks the core when it wants to be ticked.
+    /// Sends `Event::Tick` to the core at the times that it requests, until shutdown.
     pub(super) async fn tick(self: Arc<Self>) {
         loop {
             let wake_at = self.state.lock().core.wake_at();
@@ -34,22 +35,22 @@ impl Shared {
         }
     }
 
-    /// Pushes this node's writes as they are committed.
+    /// Pushes this node's writes to its peers as they are committed, until shutdown.
     pub(super) async fn push(self: Arc<Self>, mut barriers: mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
         if self.stopping.run_until_cancelled(self.wait_for_peer(&mut barriers)).await.is_none() {
             return;
         }
         let mut commits = self.replica.commits();
-        // Writes from before this moment reach peers by gossip.
+        // Writes that were committed before this subscription reach the peers through gossip.
         self.handle(Event::CommitsSkipped);
         loop {
             let new = tokio::select! {
-                // So that a barrier is passed only when no write is left.
+                // Poll commits before barriers, so that a barrier completes only when no write is pending.
                 biased;
                 () = self.stopping.cancelled() => return,
                 new = commits.next() => new,
                 Some(passed) = barriers.recv() => {
-                    // Who asked may have gone.
+                    // An error only means that the caller has stopped waiting.
                     let _ = passed.send(());
                     continue;
                 }
@@ -58,8 +59,9 @@ impl Shared {
                 self.handle(Event::CommitsSkipped);
             }
             self.handle(Event::Committed(new.entries));
-            // The first write after a rest leaves at once. Under load the following ones share a message, which costs
-            // sender and receiver as much as many writes do.
+            // The first write after an idle period is sent immediately. Under load, this pause lets the
+            // following writes share a message, because one message costs both nodes as much as many writes
+            // do.
             tokio::select! {
                 () = commits.urgent() => {}
                 () = self.region.push_wanted.notified() => {}
@@ -68,7 +70,8 @@ impl Shared {
         }
     }
 
-    /// Waits while this node is the only member: it has nothing to push then, and its writes need no copy for that.
+    /// Waits until the cluster has a second member, and completes barriers immediately in the meantime. A
+    /// single node has nothing to push, so it avoids copying its writes into a commit subscription.
     async fn wait_for_peer(&self, barriers: &mut mpsc::UnboundedReceiver<oneshot::Sender<()>>) {
         let mut membership = self.membership.clone();
         let has_peer = |membership: &Arc<Membership>| {
@@ -83,14 +86,16 @@ impl Shared {
         }
     }
 
-    /// Fetches the full states of records of which only fragments are here.
+    /// Fetches the full state of partial records from other replicas, until shutdown. A record is partial if
+    /// this node has only some of its fragments.
     pub(super) async fn complete_partials(self: Arc<Self>) {
         let mut partials = self.replica.partial_keys();
         loop {
             let keys = tokio::select! {
                 () = self.stopping.cancelled() => return,
                 keys = partials.next() => keys,
-                // Those that nobody could complete so far, and those of before the start.
+                // Retry the records that no replica could complete so far, and those from before the last
+                // restart.
                 () = tokio::time::sleep(PARTIALS_RETRY) => self.partials(),
             };
             for (partition, keys) in by_partition(&self.membership, keys) {
@@ -101,7 +106,7 @@ impl Shared {
         }
     }
 
-    /// Ends sessions that lay idle, where this node is the one that asks the others.
+    /// Expires the idle sessions that this node is responsible for, until shutdown.
     pub(super) async fn lapse(self: Arc<Self>) {
         let mut idle = self.replica.idle_keys();
         loop {
@@ -118,7 +123,8 @@ impl Shared {
         }
     }
 
-    /// Looks whether a replica holds what this node is about to release.
+    /// Checks whether another replica has all records of the `partitions` that this node is about to delete,
+    /// and passes the result to the core.
     pub(super) async fn compare_records(self: Arc<Self>, partitions: Vec<Partition>) {
         let fetch_states = |replica, keys: Vec<Key>| {
             let shared = &self;
@@ -135,8 +141,8 @@ impl Shared {
         partitions.flat_map(|number| self.replica.partials(Partition(number), COMPLETED_KEYS_MAX)).collect()
     }
 
-    /// Asks one replica after the other, those of this region first, until none is
-    /// missing. Says which still are, and who has answered.
+    /// Fetches the `missing` records from the linked replicas, nearest first, until all are complete. Returns
+    /// the keys that are still missing, and the replicas that responded.
     pub(super) async fn complete(
         &self,
         partition: Partition,
@@ -156,7 +162,6 @@ impl Shared {
         complete(&*self.replica, partition, missing, replicas, fetch_from).await
     }
 
-    /// The partition of a key.
     pub(crate) fn partition(&self, key: Key) -> Partition {
         key.partition(self.membership.borrow().layout.partition_count)
     }

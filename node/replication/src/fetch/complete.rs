@@ -1,4 +1,4 @@
-//! Fetching the rest of records of which this node holds only a part.
+//! Fetches the full state of records that this node stores only partially.
 
 use std::future::Future;
 
@@ -7,12 +7,14 @@ use sojourn_model::session::{Key, Partition, ReplicaId, VersionVector};
 use super::Fetched;
 use crate::replica::Replica;
 
-/// Records that one request completes of those that are held in part.
+/// The maximum number of partial records whose full state is fetched in one request.
 pub const COMPLETED_KEYS_MAX: usize = 64;
 
-/// Fetches full states of records: asks one replica after the other until none is
-/// missing. One that was lost, and that nobody gives, is waited for no longer if a replica has had
-/// and dropped it. Says which still are missing, and who has answered.
+/// Fetches and merges the full states of the `missing` records, trying each replica in turn until none is
+/// missing. Returns the keys that are still missing, and the replicas that responded.
+///
+/// If no replica returns a record that this node has lost, the repair is abandoned, provided that some
+/// replica once had the record and has since deleted it.
 pub async fn complete<Answer: Future<Output = Option<(u64, Vec<Fetched>)>>>(
     engine: &dyn Replica,
     partition: Partition,
@@ -40,6 +42,8 @@ pub async fn complete<Answer: Future<Output = Option<(u64, Vec<Fetched>)>>>(
             break;
         }
     }
+    // Abandon a repair only after all replicas have been tried, because a later replica may still have the
+    // record.
     for (key, vector) in without {
         if missing.contains(&key) && is_forgone(engine, key, &vector).await {
             missing.retain(|still| *still != key);

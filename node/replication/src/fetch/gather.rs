@@ -1,4 +1,4 @@
-//! Reads at a level: other replicas are asked until enough have answered.
+//! Quorum reads: queries other replicas until enough have responded for the consistency level.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -12,22 +12,24 @@ use super::Fetched;
 use crate::Consistency;
 use crate::quorum::{Quorums, Tally};
 
-/// Too few replicas have answered a read in time.
+/// The error for a read to which too few replicas responded in time.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("too few replicas responded in time; missing by region: {missing:?}, reached: {reached:?}")]
 pub struct ReadShortfall {
-    /// How many answered, this node included, by region.
+    /// The number of replicas that responded in each region, including this node.
     pub reached: BTreeMap<String, usize>,
-    /// How many more would have been needed, by region; only regions that lack some.
+    /// The number of further responses that each region needed. Regions with enough responses are omitted.
     pub missing: BTreeMap<String, usize>,
 }
 
-/// Asks the other replicas that a level wants to hear of until enough have
-/// answered; `me` counts as one. `fetch_from` gives what a replica holds and the
-/// newest layout that it knows, or none if it does not answer.
+/// Queries other replicas until enough have responded for the consistency `level`, counting `me` as one of
+/// them.
+///
+/// `fetch_from` returns a replica's newest known layout version and its records, or `None` if the replica
+/// does not respond.
 ///
 /// # Errors
-/// Too few answered within `timeout`.
+/// Too few replicas responded within `timeout`.
 pub async fn gather<Answer: Future<Output = Option<(u64, Vec<Fetched>)>>>(
     mut membership: MembershipWatch,
     me: ReplicaId,
@@ -47,6 +49,7 @@ pub async fn gather<Answer: Future<Output = Option<(u64, Vec<Fetched>)>>>(
     let mut last = Tally::default();
     let enough = async {
         loop {
+            // Recompute the quorums on every iteration, because the layout may change during the read.
             let current = membership.borrow_and_update().clone();
             let Some(quorums) = Quorums::new(level, me, &current, partition) else { return };
             let known = |replica| layouts.get(&replica).copied().unwrap_or_default();
@@ -56,6 +59,8 @@ pub async fn gather<Answer: Future<Output = Option<(u64, Vec<Fetched>)>>>(
             }
             answers.extend(quorums.candidates().filter(|replica| asked.insert(*replica)).map(ask));
             let is_behind = layouts.values().any(|known| *known > current.layout.newest_version());
+            // If a responder knows a newer layout, keep waiting even with no request in flight: that layout
+            // may add replicas to query.
             if answers.is_empty() && !is_behind {
                 return;
             }

@@ -1,4 +1,4 @@
-//! Single records of other replicas: asking for them, and answering.
+//! Fetches individual records from other replicas, and serves such requests from peers.
 
 mod complete;
 mod gather;
@@ -23,60 +23,63 @@ use super::driver::{Replication, Shared};
 use super::replica::{FullState, Replica, ReplicaError};
 use super::vectors;
 
-/// Keys in one request.
+/// The maximum number of keys in one fetch request.
 pub(super) const KEYS_MAX: usize = 256;
 
-/// What is asked for of a record.
+/// The part of each record that a fetch requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wanted {
-    /// The full state.
+    /// The record's full state, including its content.
     State,
-    /// All but the content, also of a partial record.
+    /// The record's header: everything except its content. A partial record can also supply this.
     Head,
 }
 
-/// One record as another replica holds it.
+/// One replica's response for one requested record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetched {
-    /// Who answered.
+    /// The replica that responded.
     pub replica: ReplicaId,
-    /// The encoded full state or head; none if it is not held there.
+    /// The encoded full state or header, or `None` if the replica did not return the record.
     pub state: Option<Bytes>,
-    /// The partition's version vector there, from before the read: the state has all that it names.
+    /// The replica's version vector of the partition, taken before the read. `state` includes all of the
+    /// record's writes that this vector covers.
     pub vector: VersionVector,
-    /// The highest writes that may be in the state.
+    /// An upper bound on the writes that `state` may include, as the highest sequence number per origin.
     pub seen: VersionVector,
-    /// There is no state, but the replica holds something of the record, or may have missed it.
+    /// Whether the record may exist although `state` is `None`: the replica has only part of it, may have
+    /// missed it, or omitted it to limit the response size.
     pub held_in_part: bool,
 }
 
 impl Fetched {
-    /// The state with what is in it, to be merged; none if it is not held there.
+    /// Returns the record's state and the writes that it covers, ready for merging. Returns `None` if the
+    /// replica did not return the record.
     #[must_use]
     pub fn into_state(self) -> Option<(Bytes, Covered)> {
         Some((self.state?, Covered::EachRecord { whole: self.vector, seen: self.seen }))
     }
 }
 
-/// Full states could not be fetched.
+/// An error while fetching or transferring records from another replica.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchError {
-    /// Not a member, or removed.
+    /// The replica is not a member of the cluster, or has been removed.
     #[error("replica {0} is not a member")]
     Unknown(ReplicaId),
-    /// It refused or could not be reached.
+    /// The replica rejected the request, or could not be reached.
     #[error("{0}")]
     Refused(#[from] Box<Status>),
-    /// It did not answer in time.
+    /// The replica did not respond within the timeout, which is given in milliseconds.
     #[error("no response within {0} ms")]
     Slow(u64),
-    /// Its answer makes no sense.
+    /// The replica's response is invalid.
     #[error("the response is malformed")]
     Malformed,
     /// The transfer ended before its last chunk.
     #[error("the transfer ended early")]
     Incomplete,
-    /// This node could not keep what it received.
+    /// This node could not store the records that it received.
     #[error("{0}")]
     Merge(#[from] ReplicaError),
 }
@@ -88,15 +91,17 @@ impl From<Status> for FetchError {
 }
 
 impl Replication {
-    /// Asks other replicas for a record until as many as the level wants have
-    /// answered, this node counted as one. During a change of the layout a
-    /// majority means one of the old replicas and one of the new: another node may
-    /// know already that the change is over, and acknowledge by the new ones alone. The caller merges the answers with
-    /// its own state and, if they differ, gives the result to the engine (read
-    /// repair).
+    /// Fetches a record from enough replicas to satisfy the consistency `level`, counting this node as one of
+    /// them.
+    ///
+    /// During a layout change, a quorum needs a majority of both the old and the new replicas. Another node
+    /// may already know that the change is complete, and acknowledge writes with the new replicas only.
+    ///
+    /// The caller merges the responses with its local state, and passes the result to the engine if they
+    /// differ (read repair).
     ///
     /// # Errors
-    /// Too few answered within `timeout`.
+    /// Too few replicas responded within `timeout`.
     pub async fn fetch(
         &self,
         key: Key,
@@ -109,8 +114,8 @@ impl Replication {
         gather(shared.membership.clone(), me, partition, level, timeout, fetch_from).await
     }
 
-    /// Asks every other replica of a record's partition for it, in all regions; none
-    /// from those that do not answer in time.
+    /// Fetches a record from every other replica of its partition, in all regions. The result is `None` for
+    /// each replica that fails or does not respond in time.
     pub async fn fetch_each(&self, key: Key) -> Vec<(ReplicaId, Option<Fetched>)> {
         let (shared, me) = (&self.shared, self.shared.me.replica);
         let replicas = nearest_first(&shared.membership.borrow(), me, shared.partition(key));
@@ -124,8 +129,8 @@ impl Replication {
 }
 
 impl Shared {
-    /// Asks one replica for records; one answer a key, in order.
-    /// With them comes the newest layout that it knows.
+    /// Fetches records from one replica. Returns the newest layout version that the replica knows, and one
+    /// result per key, in order.
     pub(super) async fn fetch_from(
         &self,
         from: ReplicaId,
@@ -146,11 +151,11 @@ impl Shared {
     }
 }
 
-/// Reads what another replica answered to a request for single records: the newest
-/// layout that it knows, and one answer a key.
+/// Decodes a replica's response to a fetch request. Returns the newest layout version that the replica knows,
+/// and one result per key.
 ///
 /// # Errors
-/// The answer makes no sense.
+/// The response is malformed.
 pub fn read_answer(
     from: ReplicaId,
     keys: &[Key],
@@ -165,6 +170,7 @@ pub fn read_answer(
         let decode =
             |vector| vectors::decode_one(vector, partition_of(*key)).map_err(|_| FetchError::Malformed);
         let vector = decode(record.vector)?;
+        // The sender omits `seen` when it equals `vector`.
         let seen = if record.seen.is_empty() { vector.clone() } else { decode(record.seen)? };
         let state = (!record.state.is_empty()).then_some(record.state);
         Ok(Fetched { replica: from, state, vector, seen, held_in_part: record.held_in_part })
@@ -173,10 +179,11 @@ pub fn read_answer(
     Ok((layout_version, fetched))
 }
 
-/// Answers a request for single records; states beyond `bytes_max` are left out as not held.
+/// Serves a fetch request from the local replica. States that do not fit into `bytes_max` are omitted and
+/// flagged as `held_in_part`.
 ///
 /// # Errors
-/// The engine cannot read them, or their heads exceed `bytes_max`.
+/// The engine cannot read a record, or the requested headers exceed `bytes_max`.
 pub async fn answer(
     replica: &dyn Replica,
     membership: &MembershipWatch,
@@ -194,7 +201,8 @@ pub async fn answer(
         };
         let state = match state {
             Some(state) if state.len() <= left => state,
-            // Who asks for heads must not take a record that is held for one that is not.
+            // Fail instead of omitting a header, because the requester would conclude that the record does
+            // not exist.
             Some(_) if wanted == Wanted::Head => {
                 return Err(ReplicaError(
                     "the requested record headers exceed the response size limit".into(),

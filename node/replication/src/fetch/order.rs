@@ -1,11 +1,11 @@
-//! Which replicas are asked for which keys, and in which order.
+//! Groups keys by partition, and orders the replicas to fetch them from.
 
 use std::collections::BTreeMap;
 
 use sojourn_membership::{Membership, MembershipWatch};
 use sojourn_model::session::{Key, Partition, ReplicaId};
 
-/// Keys by their partitions.
+/// Groups `keys` by the partition that they belong to.
 #[must_use]
 pub fn by_partition(membership: &MembershipWatch, keys: Vec<Key>) -> BTreeMap<Partition, Vec<Key>> {
     let count = membership.borrow().layout.partition_count;
@@ -16,7 +16,7 @@ pub fn by_partition(membership: &MembershipWatch, keys: Vec<Key>) -> BTreeMap<Pa
     by_partition
 }
 
-/// The replicas that serve a partition, those of this node's region first.
+/// Returns the replicas that serve a partition, starting with those in this node's region.
 #[must_use]
 pub fn nearest_first(membership: &Membership, me: ReplicaId, partition: Partition) -> Vec<ReplicaId> {
     let here = membership.nodes.get(&me).map(|node| &node.region);

@@ -1,21 +1,29 @@
-//! PURE. Whether another replica may know better than one that denies a session.
+//! Decides whether this replica's denial of a session may be based on stale data.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use sojourn_model::session::{IdVerdict, SecretHash, SessionView};
 
-/// A session that this replica denies may live for another one.
+/// A local denial of a session that may still be valid on another replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Doubt {
-    /// It lay idle here, and ended at this time unless it was used elsewhere, in milliseconds since the Unix
-    /// epoch. None: the session or the id is not known here.
+    /// The session's idle deadline in milliseconds since the Unix epoch, which a touch on another replica may
+    /// have extended. `None` if the session or the presented ID is unknown on this replica.
     pub idle_from_ms: Option<u64>,
 }
 
-/// Whether a denial may be wrong: there is no record here, the shown id may be of a rotation that has not
-/// come yet, or the session lay idle here and may have been used elsewhere. `tightened_ms` says when a
-/// policy ends a session, in milliseconds since the Unix epoch, by its last use.
+/// Returns `Some` if denying the session may be wrong, because another replica may have newer data. That is
+/// the case if:
 ///
-/// What is past its absolute deadline, revoked, ended for lying idle by all replicas together, or
-/// replaced is so everywhere; what is held only in part is fetched and not denied.
+/// - this replica has no record;
+/// - the presented ID may come from a rotation that has not arrived yet; or
+/// - the session is idle here, but may have been touched elsewhere.
+///
+/// A denial is final if the session is past its absolute deadline, revoked or lapsed, or if the ID was
+/// replaced. A partial record is fetched instead of denied.
+///
+/// `policy_deadline_ms` maps the time of the last touch to the deadline that the current policy imposes. All
+/// times are in milliseconds since the Unix epoch.
 pub fn doubt(
     record: Option<&SessionView<'_>>,
     shown: &SecretHash,
@@ -24,7 +32,7 @@ pub fn doubt(
 ) -> Option<Doubt> {
     let Some(view) = record else { return Some(Doubt::default()) };
     let tightened_ms = |last_seen_ms| tightened_ms(last_seen_ms).unwrap_or(u64::MAX);
-    // However late it was used.
+    // Compute the deadline that applies no matter how recently the session was touched.
     let ends_ms = view.absolute_deadline_ms().min(tightened_ms(u64::MAX));
     if now_ms >= ends_ms || view.has_ended() || !view.is_complete() {
         return None;
@@ -53,7 +61,8 @@ mod tests {
     const BORN: Stamp = Stamp { hlc: 1_000 << 16, origin: ORIGIN };
     const SECRET: SecretHash = SecretHash([7; 16]);
 
-    /// Born at 1 000, idle from 2 000 on, over at 9 000.
+    /// Returns a session created at 1,000 ms, with its idle deadline at 2,000 ms and its absolute deadline at
+    /// 9,000 ms.
     fn session() -> Session {
         let (idle_timeout_ms, absolute_deadline_ms) = (1_000, 9_000);
         let birth = Birth {

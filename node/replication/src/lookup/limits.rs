@@ -1,21 +1,23 @@
-//! PURE. What keeps made-up ids cheap: how many are looked for, and what was found a moment ago.
+//! The negative cache and the rate limiter that keep lookups of forged session IDs cheap.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use super::Id;
 
-/// For how long it is remembered that an id is unknown everywhere.
+/// How long an ID that no region knows stays in the negative cache.
 const REMEMBERED: Duration = Duration::from_secs(1);
 
-/// Ids that are remembered as unknown everywhere, at most; about 100 bytes each.
+/// The maximum number of IDs in the negative cache, at about 100 bytes each.
 const REMEMBERED_MAX: usize = 8_192;
 
-/// Ids that were unknown everywhere a moment ago.
+/// A short-lived cache of the session IDs that no region knew at their last lookup.
 #[derive(Debug, Default)]
 pub(super) struct Remembered {
     ids: BTreeSet<Id>,
-    /// Until when, the oldest first.
+    /// The cached IDs with their expiry times, oldest first.
     until: VecDeque<(Duration, Id)>,
 }
 

@@ -1,12 +1,12 @@
-//! Looking for sessions that this replica does not know, or takes for over, at all other replicas.
+//! Looks up a session on all other replicas before this node reports it as unknown or expired.
 //!
-//! An id may travel faster than replication: a user logs in through one region, and the next
-//! request lands in another. So nobody is told that there is no such session before every
-//! region was asked. What an answer brings is merged here, and the call goes on at once.
+//! A session ID can travel faster than replication: a user logs in through one region, and the next request
+//! lands in another. A node therefore queries every region before it reports that a session does not exist.
+//! It merges any record that it receives, and the request continues immediately.
 //!
-//! Made-up ids stay cheap: questions to one replica share messages, calls that show the same id
-//! share a look-up, the outcome is remembered for a moment, and there is a bound on how
-//! many are under way and how fast they begin. Beyond it a caller is told to ask again.
+//! Several measures keep forged IDs cheap. Queries to the same replica are batched, concurrent requests for
+//! the same ID share one lookup, and misses are cached briefly. The number and rate of lookups are also
+//! limited, and a request beyond those limits is asked to retry.
 
 mod doubt;
 mod failures;
@@ -35,20 +35,20 @@ use super::fetch::{Fetched, KEYS_MAX};
 use super::reach::SILENCE_MAX;
 use super::replica::Replica;
 
-/// A session and the id that is shown for it. A look-up is shared and remembered by both: a
-/// secret is shown only after its rotation, which an earlier look-up may have come before.
+/// A session key and the hash of the secret that the client presented. Lookups are shared and cached by both
+/// values, because an earlier lookup may predate the rotation that created the secret.
 type Id = (Key, SecretHash);
 
-/// Ids that are looked for at the same time.
+/// The maximum number of concurrent lookups.
 const UNDER_WAY_MAX: usize = 4_096;
 
 /// After an idle period, this many seconds of the lookup rate may start in one burst.
 const BURST_S: u64 = 1;
 
-/// Questions that are under way to one replica at the same time.
+/// The maximum number of concurrent lookup requests to one replica.
 const QUESTIONS_MAX: usize = 8;
 
-/// Look-ups of one node.
+/// Runs, deduplicates and rate-limits this node's session lookups on other replicas.
 pub struct Lookups {
     replica: Arc<dyn Replica>,
     peers: Arc<dyn Peers>,
@@ -65,14 +65,14 @@ struct State {
     lanes: BTreeMap<ReplicaId, Lane>,
 }
 
-/// What is to be asked of one replica.
+/// The lookups that are waiting to be sent to one replica, and the number of tasks that send them.
 #[derive(Default)]
 struct Lane {
     waiting: VecDeque<Arc<Lookup>>,
     questions: usize,
 }
 
-/// One id that is looked for.
+/// The lookup of one session ID, shared by all requests that present that ID.
 struct Lookup {
     id: Id,
     partition: Partition,
@@ -82,12 +82,12 @@ struct Lookup {
 #[derive(Default)]
 struct Progress {
     poll: Poll,
-    /// Answers that brought something.
+    /// The number of responses that contained a record and were merged successfully.
     merged: usize,
 }
 
 impl Lookups {
-    /// Look-ups that begin at most so often a second.
+    /// Creates the lookup service, which starts at most `per_second_max` lookups per second.
     #[must_use]
     pub fn new(
         replica: Arc<dyn Replica>,
@@ -106,11 +106,14 @@ impl Lookups {
         Arc::new(Self { replica, peers, membership, env, state: Mutex::new(state) })
     }
 
-    /// Asks all other replicas about an id that is denied here, and merges what they have, until there is
-    /// no `doubt` whether the denial is right: then the call is to be judged anew.
+    /// Verifies a local denial by querying all other replicas and merging their records.
+    ///
+    /// `check_denial` returns `Some` while the denial may still be stale. Once it returns `None`, this method
+    /// returns `Ok`, and the caller must evaluate the request again.
     ///
     /// # Errors
-    /// What may be said of the id, if it is still denied once all have answered or `timeout` is over.
+    /// The reason for the miss, if the lookup limits are exceeded, or if the ID is still denied after all
+    /// replicas have responded or `timeout` has elapsed.
     pub async fn ask<Judged: Future<Output = Option<Doubt>>>(
         self: &Arc<Self>,
         id: Id,
@@ -122,6 +125,8 @@ impl Lookups {
         }
         let Some(mut last) = doubt().await else { return Ok(()) };
         let (partition, nobody) = self.poll(id.0, |_| false);
+        // An idle session needs no lookup if this node is known to have every region's writes up to the
+        // expiry.
         if last.idle_from_ms.is_some()
             && self.but_for_heard(nobody.unasked(), partition, last) == Unknown::Everywhere
         {
@@ -130,14 +135,16 @@ impl Lookups {
         let lookup = self.begin(id)?;
         let outcome = lookup.follow(timeout, &mut last, doubt).await;
         let outcome = outcome.map_err(|unknown| self.but_for_heard(unknown, partition, last));
+        // Cache only a definite miss. A region that did not respond may still have the session.
         if outcome == Err(Unknown::Everywhere) {
             self.state.lock().remembered.add(id, self.env.clock.monotonic());
         }
         outcome
     }
 
-    /// Asks all other replicas for a record of which this one has only a part, and merges what they have, until
-    /// it is whole here, all have answered, or `timeout` is over. Whoever answers first suffices.
+    /// Queries all other replicas for a record that this node stores only partially, and merges their
+    /// responses. Returns as soon as the record is complete, all replicas have responded, or `timeout` has
+    /// elapsed.
     pub async fn complete<Judged: Future<Output = bool>>(
         self: &Arc<Self>,
         id: Id,
@@ -145,23 +152,27 @@ impl Lookups {
         is_partial: impl Fn() -> Judged,
     ) {
         let is_partial = || async { is_partial().await.then(Doubt::default) };
-        // Whether it is whole now is for the caller to see.
+        // Ignore the outcome, because the caller checks for itself whether the record is now complete.
         let _ = self.look_for(id, false).follow(timeout, &mut Doubt::default(), is_partial).await;
     }
 
-    /// What can be said of an id that is not held here without asking anybody.
+    /// Returns the outcome for a locally unknown ID if no lookup would be run: the miss is cached, or the
+    /// lookup limits are exceeded.
     #[must_use]
     pub fn known(&self, id: &Id) -> Option<Unknown> {
         self.state.lock().under_way(id, self.env.clock.monotonic()).err()
     }
 
-    /// Begins to look for an id that may be made up, unless that is under way.
+    /// Joins the in-flight lookup for an ID, or starts a new one. The ID may be forged, so the negative cache
+    /// and the lookup limits apply.
     fn begin(self: &Arc<Self>, id: Id) -> Result<Arc<Lookup>, Unknown> {
         let earlier = self.state.lock().under_way(&id, self.env.clock.monotonic())?;
         Ok(earlier.unwrap_or_else(|| self.look_for(id, true)))
     }
 
-    /// The same without a bound: there are no more partial records than real ones.
+    /// Joins or starts a lookup without checking the limits. With `is_rate_limited`, a new lookup counts
+    /// against the rate limit. Partial records need no limit, because their number is bounded by the real
+    /// records.
     fn look_for(self: &Arc<Self>, id: Id, is_paced: bool) -> Arc<Lookup> {
         let reachable = self.peers.round_trips();
         let (partition, poll) = self.poll(id.0, |replica| reachable.contains_key(&replica));
@@ -172,6 +183,8 @@ impl Lookups {
             return lookup;
         }
         let mut state = self.state.lock();
+        // Check under the lock, because a concurrent request may have started the same lookup in the
+        // meantime.
         if let Some(earlier) = state.under_way.get(&id) {
             return earlier.clone();
         }
@@ -182,6 +195,7 @@ impl Lookups {
         for replica in asked {
             let lane = state.lanes.entry(replica).or_default();
             lane.waiting.push_back(lookup.clone());
+            // At the limit, the running workers pick up the lookup with their next batch.
             if lane.questions < QUESTIONS_MAX {
                 lane.questions += 1;
                 self.env.spawn.spawn("replication.lookup", Box::pin(self.clone().question(replica)));
@@ -190,19 +204,22 @@ impl Lookups {
         lookup
     }
 
-    /// The replicas of a key's partition.
+    /// Returns the key's partition, and a new poll of that partition's replicas.
     fn poll(&self, key: Key, is_reachable: impl Fn(ReplicaId) -> bool) -> (Partition, Poll) {
         let layout = self.membership.borrow().layout.clone();
         let partition = key.partition(layout.partition_count);
         (partition, Poll::new(&layout, partition, self.replica.origin().replica, is_reachable))
     }
 
-    /// A session takes no use once it lay idle for too long. So a region of which this node knows all that
-    /// it held after that needs not be asked.
+    /// Removes from `miss` the regions that cannot have extended an idle session.
+    ///
+    /// A session cannot be touched after its idle deadline. If this node has all of a region's writes up to a
+    /// later time, that region need not be queried.
     fn but_for_heard(&self, unknown: Unknown, partition: Partition, doubt: Doubt) -> Unknown {
         let Some(idle_from_ms) = doubt.idle_from_ms else { return unknown };
         let (heard, now) = (self.peers.fresh_as_of(partition), self.env.clock.now());
-        // The clock that let it be used, and the own one, may both be off.
+        // Allow for skew twice: both the local clock and the clock of the node that accepted a touch may be
+        // off.
         let over_ms = idle_from_ms.saturating_add(2 * self.replica.clock_bounds().offset_max_ms);
         unknown.but_for(|region| {
             heard.get(region).copied().flatten().is_some_and(|as_of| {
@@ -212,7 +229,7 @@ impl Lookups {
         })
     }
 
-    /// Asks one replica for what waits to be asked of it, until nothing does.
+    /// Sends the queued lookups to one replica in batches, until its queue is empty.
     async fn question(self: Arc<Self>, replica: ReplicaId) {
         while let Some(lookups) = self.next(replica) {
             let mut lookups = Some(lookups);
@@ -226,6 +243,8 @@ impl Lookups {
         let mut state = self.state.lock();
         let lane = state.lanes.get_mut(&replica)?;
         if lane.waiting.is_empty() {
+            // The worker exits under the same lock that guards the queue, so a new lookup always finds or
+            // starts a worker.
             lane.questions -= 1;
             return None;
         }
@@ -233,7 +252,8 @@ impl Lookups {
         Some(lane.waiting.drain(..count).collect())
     }
 
-    /// Gives those that must be asked once more, since others have filled the answer.
+    /// Sends one batch of lookups to a replica, and merges the results. Returns the lookups to retry because
+    /// other records may have filled the response.
     async fn question_once(&self, replica: ReplicaId, lookups: Vec<Arc<Lookup>>) -> Option<Vec<Arc<Lookup>>> {
         let keys: Vec<Key> = lookups.iter().map(|lookup| lookup.id.0).collect();
         let round_trip = self.peers.round_trips().get(&replica).copied().unwrap_or_default();
@@ -247,6 +267,8 @@ impl Lookups {
             if fetched.state.is_some() {
                 brings_some = true;
                 let is_merged = self.merge(&lookup, fetched).await;
+                // A record that cannot be merged counts as no response, so that it is never taken as proof of
+                // a miss.
                 self.heard(&lookup, replica, is_merged, is_merged);
             } else if fetched.held_in_part {
                 left_out.push(lookup);
@@ -254,6 +276,8 @@ impl Lookups {
                 self.heard(&lookup, replica, true, false);
             }
         }
+        // If the response contained no records, the omitted ones were not crowded out, and a retry would
+        // return the same result.
         if brings_some && !left_out.is_empty() {
             return Some(left_out);
         }
@@ -283,11 +307,12 @@ impl Lookups {
 }
 
 impl Lookup {
-    /// Waits until nothing is doubtful any more, which is judged whenever an answer has brought something;
-    /// `last` is the doubt that remains.
+    /// Waits until `check_denial` returns `None`, calling it again whenever a response has been merged.
+    /// `last_denial` receives its latest `Some` result.
     ///
     /// # Errors
-    /// What may be said of the id, if there still is a doubt once all have answered or `timeout` is over.
+    /// The reason for the miss, if the denial may still be stale after all replicas have responded or
+    /// `timeout` has elapsed.
     async fn follow<Judged: Future<Output = Option<Doubt>>>(
         &self,
         timeout: Duration,
@@ -302,7 +327,8 @@ impl Lookup {
                     let progress = progress.borrow_and_update();
                     (progress.merged, progress.poll.outcome())
                 };
-                // Replication may have brought it meanwhile, too.
+                // Also check once the poll has finished, because regular replication may have delivered the
+                // record in the meantime.
                 if merged > judged || outcome.is_some() {
                     let Some(still) = doubt().await else { return Ok(()) };
                     (*last, judged) = (still, merged);
@@ -321,7 +347,8 @@ impl Lookup {
 }
 
 impl State {
-    /// The look-up that is under way for an id; none if one may begin.
+    /// Returns the in-flight lookup for an ID, or `None` if a new one may start. Fails if the miss is cached
+    /// or the lookup limits are exceeded.
     fn under_way(&mut self, id: &Id, now: Duration) -> Result<Option<Arc<Lookup>>, Unknown> {
         if let Some(lookup) = self.under_way.get(id) {
             return Ok(Some(lookup.clone()));

@@ -1,4 +1,4 @@
-//! How look-ups reach other replicas.
+//! The interface through which lookups reach other replicas.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,18 +9,18 @@ use sojourn_model::session::{Key, Partition, ReplicaId};
 use crate::driver::Replication;
 use crate::fetch::{Fetched, Wanted};
 
-/// The other replicas.
+/// Provides lookups with access to other replicas: their reachability, freshness and records.
 #[async_trait]
 pub trait Peers: Send + Sync + 'static {
-    /// Those that are not known to be gone, with the expected round trip.
+    /// Returns the expected round-trip time to each peer that is not considered down.
     fn round_trips(&self) -> BTreeMap<ReplicaId, Duration>;
 
-    /// By region, as of when this node knows all that the replicas of a partition held, by its monotonic
-    /// clock; none: nothing is known.
+    /// Returns, for each region, the last monotonic time at which this node provably had all entries of the
+    /// region's replicas of the partition. The value is `None` if that time is unknown.
     fn fresh_as_of(&self, partition: Partition) -> BTreeMap<String, Option<Duration>>;
 
-    /// The full states of records that one of them holds, an answer for each key in order; none if it
-    /// does not answer. Never more than a request may name.
+    /// Fetches the full states of records from one replica, with one result per key, in order. Returns `None`
+    /// if the replica does not respond. `keys` must not exceed the key limit of a fetch request.
     async fn fetch_states(&self, from: ReplicaId, keys: &[Key]) -> Option<Vec<Fetched>>;
 }
 

@@ -1,23 +1,26 @@
-//! PURE. Who was asked about an id, and what may therefore be said of it.
+//! Tracks which replicas have responded to a lookup, and derives the lookup's outcome.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeMap;
 
 use sojourn_model::placement::Layout;
 use sojourn_model::session::{Partition, ReplicaId};
 
-/// What is known of an id that no replica's answer has made known here.
+/// The outcome of a lookup that did not find a valid session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unknown {
-    /// Every region was asked: there is no such session.
+    /// Every region was checked, so the session does not exist.
     Everywhere,
-    /// These regions could not be asked; they may know it.
+    /// These regions did not respond, and may have the session.
     Unasked(Vec<String>),
-    /// Too many ids are being looked for: nobody was asked.
+    /// The lookup limits were exceeded, so no replica was queried.
     TooMany,
 }
 
 impl Unknown {
-    /// What may be said if some regions are known to have nothing.
+    /// Removes the regions for which `has_nothing` returns `true` from the unchecked regions. If none
+    /// remains, the miss becomes definite.
     #[must_use]
     pub fn but_for(self, has_nothing: impl Fn(&str) -> bool) -> Self {
         let Self::Unasked(mut regions) = self else { return self };
@@ -26,25 +29,25 @@ impl Unknown {
     }
 }
 
-/// How far a replica has been asked.
+/// The state of a lookup's query to one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Asked {
-    /// Its answer is waited for.
+    /// The replica has not responded yet.
     Waiting,
-    /// It has answered.
+    /// The replica has responded, with or without the record.
     Answered,
-    /// It is gone, was silent for too long, or what it gave cannot be taken here.
+    /// The replica is down, timed out, or returned a record that could not be merged.
     InVain,
 }
 
-/// The replicas of a partition, those of each region together.
+/// Tracks the response of each replica of a partition to one lookup, grouped by region.
 #[derive(Clone, Debug, Default)]
 pub struct Poll {
     regions: BTreeMap<String, BTreeMap<ReplicaId, Asked>>,
 }
 
 impl Poll {
-    /// Nobody was asked but `me`. Who is not `reachable` is not waited for.
+    /// Creates a poll in which only `me` has responded. Replicas that fail `is_reachable` are not awaited.
     #[must_use]
     pub fn new(
         layout: &Layout,
@@ -59,7 +62,8 @@ impl Poll {
             replica if is_reachable(replica) => (replica, Asked::Waiting),
             replica => (replica, Asked::InVain),
         };
-        // During a change of the layout also those that will serve: others may write to them already.
+        // During a layout change, include the new replicas too, because other nodes may already be writing to
+        // them.
         let replicas = layout.write_replicas(partition).into_iter().flatten();
         let replicas = replicas.filter(|(region, replicas)| serves(region) && !replicas.is_empty());
         let regions =
@@ -67,19 +71,19 @@ impl Poll {
         Self { regions: regions.collect() }
     }
 
-    /// What may be said without asking anybody.
+    /// Returns the outcome that applies before any replica is queried: every region is unchecked.
     #[must_use]
     pub fn unasked(&self) -> Unknown {
         Unknown::Unasked(self.regions.keys().cloned().collect())
     }
 
-    /// The replicas whose answers are waited for.
+    /// Returns the replicas that have not responded yet.
     pub fn waiting(&self) -> impl Iterator<Item = ReplicaId> {
         let replicas = self.regions.values().flatten();
         replicas.filter(|(_, asked)| **asked == Asked::Waiting).map(|(replica, _)| *replica)
     }
 
-    /// A replica has answered, or will not.
+    /// Records that a replica has responded, or has failed if `has_responded` is `false`.
     pub fn hear(&mut self, replica: ReplicaId, has_answered: bool) {
         let outcome = if has_answered { Asked::Answered } else { Asked::InVain };
         let asked = self.regions.values_mut().find_map(|region| region.get_mut(&replica));
@@ -88,15 +92,17 @@ impl Poll {
         }
     }
 
-    /// What may be said; none as long as answers may still come.
+    /// Returns the final outcome, or `None` while responses are still pending.
     #[must_use]
     pub fn outcome(&self) -> Option<Unknown> {
         self.waiting().next().is_none().then(|| self.so_far())
     }
 
-    /// What may be said if no further answer is waited for.
+    /// Returns the outcome based on the responses received so far, such as after a timeout.
     #[must_use]
     pub fn so_far(&self) -> Unknown {
+        // One response is not enough while another replica of the region is pending, because only that
+        // replica may have the session.
         let is_asked = |region: &BTreeMap<ReplicaId, Asked>| {
             let has = |asked: Asked| region.values().any(|it| *it == asked);
             has(Asked::Answered) && !has(Asked::Waiting) || sojourn_model::injected_bug!(SilenceIsADenial)

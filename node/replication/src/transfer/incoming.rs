@@ -13,36 +13,38 @@ use crate::fetch::FetchError;
 use crate::replica::Replica;
 use crate::vectors;
 
-/// Entries of one origin that are confirmed after a transfer: nobody waits for more at a time.
+/// Maximum number of entries per origin that are confirmed after a transfer. Only the newest entries are
+/// likely to have a request waiting for them.
 const CONFIRMED_MAX: u64 = 1_024;
 
-/// A transfer that is being received.
+/// The receiving side of a partition transfer.
 pub struct TransferIn<'a> {
     replica: &'a dyn Replica,
     partition: Partition,
     before: VersionVector,
-    /// Of this replica's records, and how many of its symbols were sent.
+    /// The sketch of this replica's records, and the number of its symbols that have been sent.
     sketch: Option<(Sketch, usize)>,
 }
 
 impl<'a> TransferIn<'a> {
-    /// Begins to receive a partition.
+    /// Starts receiving `partition` into `replica`.
     #[must_use]
     pub fn new(replica: &'a dyn Replica, partition: Partition) -> Self {
         Self { replica, partition, before: replica.vector(partition), sketch: None }
     }
 
-    /// Summarizes this replica's records, so that the sender can omit the equal ones. Returns the first request; none if
-    /// there are no records.
+    /// Builds a sketch of this replica's records, so that the sender can omit identical records. Returns the
+    /// first request, or `None` if this replica has no records.
     ///
     /// # Errors
-    /// The engine cannot read its records.
+    /// Fails if the engine cannot read its records.
     pub async fn sketch(&mut self, seed: u64) -> Result<Option<pb::ReconcileRequest>, FetchError> {
         let records = self.replica.records(self.partition);
         if records == 0 {
             return Ok(None);
         }
-        // A record that the disk has lost counts as restored only once a peer has sent it, even if the bytes are equal.
+        // Leave partial records out of the sketch, so that the peer sends them. A record that was lost on
+        // disk counts as restored only once a peer has sent it, even if the bytes are equal.
         let partials: BTreeSet<Key> = self.replica.partials(self.partition, usize::MAX).into_iter().collect();
         let mut sketch = Sketch::new(seed, records);
         let mut after = None;
@@ -66,7 +68,7 @@ impl<'a> TransferIn<'a> {
         }))
     }
 
-    /// The request that a chunk asks for, if any.
+    /// Returns a request with more symbols, if `chunk` asks for them.
     pub fn respond_to(&mut self, chunk: &pb::TransferChunk) -> Option<pb::ReconcileRequest> {
         self.symbols(usize::try_from(chunk.symbols_wanted).ok().filter(|wanted| *wanted > 0)?)
     }
@@ -78,16 +80,18 @@ impl<'a> TransferIn<'a> {
         Some(pb::ReconcileRequest { symbols, ..pb::ReconcileRequest::default() })
     }
 
-    /// Merges one chunk. After the last, once all of it is on the disk, says which
-    /// entries came in it: they will not come as such any more, and their origins
-    /// may wait for a confirmation.
+    /// Merges one chunk. After the last chunk, persists the partition and returns the dots of the newest
+    /// writes that the transfer added. Those writes will not arrive as log entries, and their origins may be
+    /// waiting for a confirmation.
     ///
     /// # Errors
-    /// The chunk is malformed, or the engine could not take it.
+    /// Fails if the chunk is malformed, or if the engine cannot merge or persist it.
     pub async fn take(&self, chunk: pb::TransferChunk) -> Result<Option<Vec<(Partition, Dot)>>, FetchError> {
         let states = pairs(chunk.keys_and_states)?;
         let decode = |vector| vectors::decode_one(vector, self.partition).map_err(|_| FetchError::Malformed);
         let seen = decode(chunk.seen)?;
+        // Only the last chunk advances the version vector, because the sender's vector describes the transfer
+        // as a whole.
         let covered = match chunk.last {
             true => Covered::Partition { whole: decode(chunk.vector)?, seen },
             false => Covered::Unknown { seen },
@@ -97,6 +101,8 @@ impl<'a> TransferIn<'a> {
             return Ok(None);
         }
         self.replica.retire(self.partition, Retired::from_vector(&decode(chunk.floors)?));
+        // Persist before confirming. Transferred records are not in the log, so a log sync does not make them
+        // durable.
         self.replica.persist().await?;
         Ok(Some(self.brought()))
     }

@@ -1,7 +1,8 @@
-//! Transfers the records of a partition: to a new replica, to one that is further behind than any log reaches, or where
-//! digests differ.
+//! Transfers a partition's records between replicas. Transfers fill new replicas, repair replicas that are
+//! too far behind to catch up from a log, and resolve digest mismatches.
 //!
-//! A receiver that has records first sends a sketch of them, and then gets only those that differ (`sketch`).
+//! A receiver that already has records first sends a compact summary of them (see `sketch`), and then
+//! receives only the records that differ.
 
 mod incoming;
 mod outgoing;
@@ -13,13 +14,13 @@ mod tests;
 pub use incoming::TransferIn;
 pub use outgoing::TransferOut;
 
-/// Records read from the engine at once while a sketch is built.
+/// Number of records read from the engine per scan while building a sketch.
 const SKETCH_SCAN_ITEMS: usize = 256;
 
-/// Why the sender ends a transfer.
+/// An error that makes the sender abort a transfer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// The receiver has broken the protocol.
+    /// The receiver sent sketch symbols that are malformed or were not requested.
     #[error("the reconciliation symbols are malformed or were not requested")]
     Symbols,
 }

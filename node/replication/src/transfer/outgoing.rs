@@ -1,4 +1,4 @@
-//! Sends a peer the records of a partition: all of them, or those in which it differs.
+//! Sends a partition's records to a peer: either all records, or only those that differ from the peer's.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -12,16 +12,18 @@ use super::{SKETCH_SCAN_ITEMS, TransferError};
 use crate::replica::{Replica, ReplicaError};
 use crate::vectors;
 
-/// Records read from the engine at once while a partition is transferred.
+/// Number of records read from the engine per scan while sending a partition.
 const SCAN_ITEMS: usize = 64;
 
-/// While the sketch is built, an empty chunk follows so many scans, so that the receiver sees progress.
+/// Number of scans after which the sender emits an empty chunk while it builds the sketch. The chunk keeps
+/// the receiver from timing out.
 const SCANS_PER_CHUNK: usize = 64;
 
-/// Each round asks for this multiple of the symbols so far. Fewer round trips matter more than a few spare symbols.
+/// Each round requests this multiple of the symbols received so far. Saving round trips matters more than
+/// sending a few extra symbols.
 const SYMBOLS_GROWTH: usize = 3;
 
-/// The records of a partition on their way to a peer, in chunks of bounded size.
+/// The sending side of a partition transfer. It produces the records in chunks of limited size.
 pub struct TransferOut {
     replica: Arc<dyn Replica>,
     partition: Partition,
@@ -29,16 +31,17 @@ pub struct TransferOut {
     vector: VersionVector,
     retired: Retired,
     phase: Phase,
-    /// Read, and not yet sent.
+    /// Records that have been read from the engine but not yet sent.
     read: VecDeque<(Key, Bytes)>,
     /// The last key that the current phase has scanned.
     after: Option<Key>,
-    /// Records that the vector names, too, but that a scan may have passed over: they were partial meanwhile.
+    /// The keys of records that were partial at some time during the transfer. `initial_vector` covers these
+    /// records, but a scan may have skipped them.
     not_whole: BTreeSet<Key>,
 }
 
 enum Phase {
-    /// Adds this replica's records to the symbols that the receiver has sent.
+    /// The sender is scanning its records, and XORing them into the symbols from the receiver.
     Sketching {
         sketch: Sketch,
         received: usize,
@@ -47,19 +50,22 @@ enum Phase {
         sketch: Sketch,
         received: usize,
     },
-    /// Sends these records. Every other one was equal when it was scanned, which was after the vector was taken.
+    /// The sender is sending the records with these keys. All other records were equal when they were
+    /// scanned, which was after `initial_vector` was read.
     Differences(BTreeSet<Key>),
     All,
     Done,
 }
 
 impl TransferOut {
-    /// Begins a transfer of all records.
+    /// Starts a transfer of `partition`. It sends all records, unless the receiver provides a sketch.
     #[must_use]
     pub fn new(replica: Arc<dyn Replica>, partition: Partition, chunk_bytes_max: usize) -> Self {
-        // Taken before the first record is read: everything it covers is in what follows.
+        // Read the vector before the first record, so that the records contain every write that the vector
+        // includes.
         let vector = replica.vector(partition);
-        // After the vector, so that an origin that is retired in between is in both rather than in neither.
+        // Read the floors after the vector, so that an origin that is retired in between appears in both
+        // rather than in neither.
         let retired = replica.retired(partition);
         let not_whole = replica.partials(partition, usize::MAX).into_iter().collect();
         let read = VecDeque::new();
@@ -76,13 +82,15 @@ impl TransferOut {
         }
     }
 
-    /// Takes a message of the receiver: the first one before any chunk, later ones after [`Self::awaits_symbols`].
+    /// Processes the sketch symbols in a request from the receiver. Pass the first request before producing
+    /// any chunk, and later requests only when [`Self::awaits_symbols`] returns true.
     ///
     /// # Errors
-    /// The symbols are malformed or were not requested.
+    /// Fails if the symbols are malformed or were not requested.
     pub fn take(&mut self, request: &pb::ReconcileRequest) -> Result<(), TransferError> {
         let is_first = matches!(self.phase, Phase::All) && self.after.is_none();
-        // More than half of the records are missing there, so finding the others is not worth a scan.
+        // If the receiver lacks more than half of the records, send them all. Finding the equal ones is not
+        // worth a scan.
         if is_first && self.replica.records(self.partition) / 2 > request.records {
             return Ok(());
         }
@@ -93,21 +101,24 @@ impl TransferOut {
         };
         let received =
             received + sketch.subtract(received, &request.symbols).ok_or(TransferError::Symbols)?;
+        // The first symbols cannot be decoded yet, because this replica's records must be scanned into the
+        // sketch first.
         self.phase = if is_first { Phase::Sketching { sketch, received } } else { decoded(sketch, received) };
         Ok(())
     }
 
-    /// Whether the difference cannot be found without more symbols. After a chunk, [`Self::take`] must bring them.
+    /// Returns whether the sender needs more symbols to find the differing records. If so, pass the
+    /// receiver's next request to [`Self::handle_request`] before producing another chunk.
     #[must_use]
     pub fn awaits_symbols(&self) -> bool {
         matches!(self.phase, Phase::AwaitingSymbols { .. })
     }
 
-    /// The next chunk: larger than `chunk_bytes_max` by one record at most, and by the
-    /// names of records that are not whole here. None after the last one.
+    /// Returns the next chunk, or `None` after the last one. A chunk can exceed `chunk_bytes_max` by one
+    /// record, and the last chunk also by the keys of partial records.
     ///
     /// # Errors
-    /// The engine cannot read its records.
+    /// Fails if the engine cannot read its records.
     pub async fn next(&mut self) -> Result<Option<pb::TransferChunk>, ReplicaError> {
         self.continue_sketch().await?;
         Ok(match &self.phase {
@@ -133,6 +144,8 @@ impl TransferOut {
             };
             page.iter().for_each(|(key, record)| sketch.add(*key, record));
             self.phase = if page.len() < SKETCH_SCAN_ITEMS {
+                // The scan is complete. Reset the cursor, in case the transfer falls back to sending all
+                // records.
                 self.after = None;
                 decoded(sketch, received)
             } else {
@@ -158,11 +171,13 @@ impl TransferOut {
             }
         }
         let encode = |vector: &VersionVector| vectors::encode_one(self.partition, vector).into();
-        // After the last record was read: what had come by then may be in it.
+        // Read the upper bound after the records, because they may contain any write that had arrived by
+        // then.
         chunk.seen = encode(&self.replica.seen_in_records(self.partition));
         if chunk.last {
             chunk.vector = encode(&self.vector);
             chunk.floors = encode(&self.retired.to_vector());
+            // An empty state tells the receiver to fetch that record from another replica.
             for key in std::mem::take(&mut self.not_whole) {
                 chunk.keys_and_states.extend([Bytes::copy_from_slice(&key.0), Bytes::new()]);
             }
@@ -171,13 +186,13 @@ impl TransferOut {
         Ok(chunk)
     }
 
-    /// Reads at least one record, unless none is left.
+    /// Reads at least one record into `buffered_records`, unless no record is left.
     async fn read_on(&mut self) -> Result<(), ReplicaError> {
         let Phase::Differences(keys) = &mut self.phase else {
             self.read = self.scan(SCAN_ITEMS).await?.into();
             return Ok(());
         };
-        // Some of the keys are of records that only the receiver has.
+        // Keep going until a record is found, because some keys belong to records that only the receiver has.
         while self.read.is_empty()
             && let Some(key) = keys.pop_first()
         {
@@ -190,12 +205,15 @@ impl TransferOut {
     async fn scan(&mut self, items_max: usize) -> Result<Vec<(Key, Bytes)>, ReplicaError> {
         let page = self.replica.scan(self.partition, self.after, items_max).await?;
         self.after = page.last().map(|(key, _)| *key).or(self.after);
+        // A record can become partial at any time during the transfer, so collect the partial keys after
+        // every page.
         self.not_whole.extend(self.replica.partials(self.partition, usize::MAX));
         Ok(page)
     }
 }
 
-/// What follows once both replicas' first `received` symbols are in the sketch.
+/// Tries to decode the first `received` symbols, which must include the records of both replicas, and returns
+/// the next phase. Falls back to sending all records if even the full sketch cannot be decoded.
 fn decoded(sketch: Sketch, received: usize) -> Phase {
     match sketch.differences(received) {
         Some(keys) => Phase::Differences(keys),

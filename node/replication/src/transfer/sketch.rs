@@ -1,8 +1,12 @@
-//! PURE. Finds the records in which two replicas differ, with messages in proportion to the difference.
+//! Set reconciliation: finds the records in which two replicas differ, with traffic proportional to the
+//! difference.
 //!
-//! This is a rateless invertible Bloom lookup table (Yang, Gilad and Alizadeh, SIGCOMM 2024). Each record is XORed into
-//! the first symbol and into ever fewer of the later ones. When two sketches are XORed, equal records cancel. A prefix of
-//! about 1.4 symbols per remaining item then yields all of them; a changed record is two items.
+//! This is a rateless invertible Bloom lookup table (Yang, Gilad and Alizadeh, SIGCOMM 2024). Each record is
+//! XORed into the first symbol, and into later symbols with decreasing probability. When two sketches are
+//! XORed, equal records cancel out. A prefix of about 1.4 symbols per remaining item is then enough to decode
+//! all items. A changed record counts as two items.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeSet;
 
@@ -12,18 +16,21 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 pub(super) const SYMBOL_BYTES: usize = 32;
 
-/// Enough for one changed record in most cases.
+/// The number of symbols in the first request, which is usually enough to find one changed record.
 pub(super) const SYMBOLS_MIN: usize = 8;
 
-/// 2 MiB, which finds about 23,000 changed records. Beyond that the whole partition is sent.
+/// The maximum number of symbols in a sketch (2 MiB), enough to find about 23,000 changed records. If more
+/// records differ, the whole partition is sent.
 const SYMBOLS_MAX: usize = 1 << 16;
 
-/// The XOR of some items. An item is a key and a hash of its record.
+/// One cell of a sketch: the XOR of a subset of the items. An item is a key together with a hash of its
+/// record.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 struct Symbol {
     key: u128,
     record_hash: u64,
-    /// A hash of the other two. It matches them only if the symbol holds exactly one item.
+    /// The XOR of the items' checksums. It matches the hash of `key` and `record_hash` only if the symbol
+    /// contains exactly one item.
     check: u64,
 }
 
@@ -42,8 +49,10 @@ impl Symbol {
         self.check ^= other.check;
     }
 
-    /// The symbols that an item is in, ascending: symbol `i` with probability `1 / (1 + i / 2)`.
+    /// Returns the indexes of the symbols that include this item, in ascending order. Symbol `i` includes it
+    /// with probability `1 / (1 + i / 2)`.
     fn indexes(self) -> impl Iterator<Item = usize> {
+        // Seed the sequence from the item, so that both replicas map the item to the same symbols.
         let mut random = self.check;
         std::iter::successors(Some(0_usize), move |index| {
             random = xxh3_64(&random.to_le_bytes());
@@ -54,15 +63,17 @@ impl Symbol {
     }
 }
 
-/// The first symbols of a partition's records.
+/// A summary of a partition's records, as a fixed number of symbols.
 pub(super) struct Sketch {
-    /// Differs for each transfer, so that two states cannot hide behind the same hash twice.
+    /// The seed for record hashes. Each transfer uses a new seed, so that a hash collision cannot hide the
+    /// same difference twice.
     seed: u64,
     symbols: Vec<Symbol>,
 }
 
 impl Sketch {
-    /// For a receiver with this many records. If more differ than that many symbols can find, sending all is as cheap.
+    /// Creates an empty sketch, sized for a receiver that has `record_count` records. If the difference is
+    /// too large for that size, sending all records costs about as much.
     pub(super) fn new(seed: u64, records: u64) -> Self {
         let len = usize::try_from(records).unwrap_or(usize::MAX).clamp(SYMBOLS_MIN, SYMBOLS_MAX);
         Self { seed, symbols: vec![Symbol::default(); len] }
@@ -78,7 +89,7 @@ impl Sketch {
         item.indexes().take_while(|index| *index < len).for_each(|index| self.symbols[index].toggle(item));
     }
 
-    /// Encodes up to `count` symbols from `first` on.
+    /// Encodes up to `count` symbols, starting at index `first`.
     pub(super) fn encode(&self, first: usize, count: usize) -> Bytes {
         let mut out = Vec::new();
         for symbol in self.symbols.iter().skip(first).take(count) {
@@ -89,8 +100,9 @@ impl Sketch {
         out.into()
     }
 
-    /// XORs another sketch's encoded symbols into those from `first` on. Returns how many they are; none if there are no
-    /// whole symbols or too many.
+    /// XORs another sketch's `encoded` symbols into this sketch, starting at index `first`. Returns the
+    /// number of symbols, or `None` if the input is empty, ends in an incomplete symbol, or exceeds this
+    /// sketch.
     pub(super) fn subtract(&mut self, first: usize, mut encoded: &[u8]) -> Option<usize> {
         let count = encoded.len() / SYMBOL_BYTES;
         if count == 0 || !encoded.len().is_multiple_of(SYMBOL_BYTES) {
@@ -106,12 +118,14 @@ impl Sketch {
         Some(count)
     }
 
-    /// The keys of the items that remain after [`Self::subtract`]; none if the first `count` symbols do not suffice.
+    /// Decodes the keys of the items that remain after [`Self::subtract`]. Returns `None` if the first
+    /// `count` symbols are not enough.
     pub(super) fn differences(&self, count: usize) -> Option<BTreeSet<Key>> {
         let mut symbols = self.symbols.get(..count)?.to_vec();
         let mut candidates: Vec<usize> = (0..count).collect();
         let mut keys = BTreeSet::new();
-        // Each item empties a symbol, so only invented symbols could need more steps.
+        // Each decoded item empties one symbol, so valid input has at most `count` items. The limit stops
+        // malformed input from causing an endless loop.
         let mut items_left = count;
         while let Some(candidate) = candidates.pop() {
             let item = symbols[candidate];
@@ -120,11 +134,14 @@ impl Sketch {
             }
             items_left = items_left.checked_sub(1)?;
             keys.insert(Key(item.key.to_be_bytes()));
+            // Remove the decoded item from every symbol that includes it. That may leave more symbols with a
+            // single item.
             for index in item.indexes().take_while(|index| *index < count) {
                 symbols[index].toggle(item);
                 candidates.push(index);
             }
         }
+        // Decoding has found every item only if all symbols are empty.
         symbols.iter().all(|symbol| *symbol == Symbol::default()).then_some(keys)
     }
 }
@@ -139,7 +156,8 @@ mod tests {
         Key(u128::from(number).to_be_bytes())
     }
 
-    /// Records 0 to 2,999. The first `changed` differ, and each side has `own` more that the other lacks.
+    /// Returns the XOR of two sketches of 3,000 records. The first `changed` records differ, and each side
+    /// has `unique` extra records that the other lacks.
     fn subtracted(seed: u64, changed: u32, own: u32) -> Sketch {
         let mut ours = Sketch::new(seed, 3_000);
         let mut theirs = Sketch::new(seed, 3_000);

@@ -1,4 +1,4 @@
-//! Both ends of a transfer as gRPC streams.
+//! Runs the receiving and sending sides of a partition transfer over gRPC streams.
 
 use std::time::Duration;
 
@@ -13,7 +13,8 @@ use crate::driver::Shared;
 use crate::fetch::FetchError;
 
 impl Shared {
-    /// Merges a peer's records of a partition, and returns the entries that came with them.
+    /// Receives `partition` from peer `from` and merges its records. Returns the dots of the transferred
+    /// writes to confirm.
     pub(crate) async fn transfer(
         &self,
         from: ReplicaId,
@@ -25,6 +26,8 @@ impl Shared {
         let stall = Duration::from_millis(stall_ms);
         let slow = |_| FetchError::Slow(stall_ms);
         let mut incoming = TransferIn::new(&*self.replica, partition);
+        // Without a sketch, use the plain `Transfer` RPC, which sends all records. Older releases support
+        // only that RPC.
         let first = match self.supports_recovery(from) {
             true => incoming.sketch(self.env.rng.with(|rng| rng.random())).await?,
             false => None,
@@ -32,7 +35,7 @@ impl Shared {
         let (requests, queue) = futures::channel::mpsc::unbounded();
         let send = |request: pb::ReconcileRequest| {
             self.sent.add_repair(&request);
-            // If the stream has ended, reading the next chunk reports why.
+            // Ignore the error: if the stream has ended, reading the next chunk reports the cause.
             let _ = requests.unbounded_send(request);
         };
         let caller = Some(self.caller());
@@ -58,7 +61,9 @@ impl Shared {
         }
     }
 
-    /// The chunks of a transfer, at the pace of the receiver. `requests` are its further messages, if it reconciles.
+    /// Returns the stream of chunks for an outgoing transfer. Chunks are produced only as fast as the
+    /// receiver reads them. `requests` carries further sketch symbols, if the receiver uses the `Reconcile`
+    /// RPC.
     pub(crate) fn transfer_out(
         &self,
         outgoing: TransferOut,

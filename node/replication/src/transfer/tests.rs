@@ -19,7 +19,7 @@ fn numbered(number: u16) -> Key {
     Key(key)
 }
 
-/// Returns how many records were sent.
+/// Transfers the test partition between two engines, and returns how many records were sent.
 async fn transfer(from: &Arc<Engine>, to: &Engine) -> usize {
     let mut incoming = TransferIn::new(to, P);
     let mut outgoing = TransferOut::new(from.clone(), P, 4 << 10);

@@ -1,4 +1,4 @@
-//! One client's view of the grants and limits.
+//! Enforces grants, rate limits and quotas on one client's requests, and audits those requests.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,33 +12,33 @@ use super::usage::Usage;
 use super::{Access, Counted, DONE, Grants, Role, printable};
 use crate::audit::Entry;
 
-/// The sender of a request.
+/// The sender of a request, with access to the grants and limits that apply to it.
 #[derive(Clone)]
 pub struct Caller {
     pub(super) access: Arc<Access>,
-    /// None: a node, or this process itself.
+    /// The client's name, or `None` if the sender is another node or this process.
     pub(super) client: Option<Arc<str>>,
     pub(super) usage: Option<Arc<Usage>>,
 }
 
 impl Caller {
-    /// The client's name; `None` for a node.
+    /// Returns the client's name, or `None` if the sender is another node or this process.
     #[must_use]
     pub fn name(&self) -> Option<&str> {
         self.client.as_deref()
     }
 
-    /// Checks the client's grant for the namespace, and its rate limit.
+    /// Checks that the client has `role` in `namespace`, and counts the request against its rate limit.
     ///
     /// # Errors
-    /// The grant is missing, or the rate limit is exceeded.
+    /// Fails if the grant is missing or the rate limit is exceeded.
     pub fn admit(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
         let Some((client, grants)) = self.judged() else { return Ok(()) };
         self.check_grant(client, &grants, method, role, namespace)?;
         self.check_rate(client, &grants)
     }
 
-    /// Counts a request that needs no role against the rate limit.
+    /// Counts a request that needs no role against the client's rate limit. Fails if the limit is exceeded.
     pub fn throttle(&self) -> Result<(), Failure> {
         self.judged().map_or(Ok(()), |(client, grants)| self.check_rate(client, &grants))
     }
@@ -54,7 +54,8 @@ impl Caller {
         })
     }
 
-    /// Counts the commands that a script has run against the rate limit. Rejecting one would break the script halfway.
+    /// Charges the commands that a script has already run to the client's rate limit. This never fails,
+    /// because rejecting a command would abort the script halfway.
     pub fn debit(&self, requests: u64) {
         let limit = self.judged().and_then(|(client, grants)| grants.calls_per_second_max(client));
         if let (Some(usage), Some(most)) = (&self.usage, limit) {
@@ -62,25 +63,27 @@ impl Caller {
         }
     }
 
-    /// Whether the client has a role in a namespace. Nothing is counted or audited.
+    /// Returns whether the client has `role` in `namespace`. The check is neither rate limited nor audited.
     pub fn has_role(&self, role: Role, namespace: &str) -> bool {
         self.judged().is_none_or(|(client, grants)| grants.allows(client, role, Some(namespace)))
     }
 
-    /// The namespaces in which the client has a role, and whether those are all: a pattern cannot be listed.
+    /// Returns the namespaces in which the client has `role`, and whether that list is complete. The list is
+    /// incomplete if a grant uses a wildcard or the caller is unrestricted.
     pub fn namespaces(&self, role: Role) -> (BTreeSet<String>, bool) {
         self.judged().map_or((BTreeSet::new(), false), |(client, grants)| grants.namespaces(client, role))
     }
 
-    /// Completes with the denial once the client no longer has a role.
+    /// Waits until the client no longer has `role` in `namespace`, and returns the resulting error.
     pub(crate) async fn until_denied(&self, method: &str, role: Role, namespace: &str) -> Failure {
         self.access.until(|| self.require(method, role, namespace).err()).await
     }
 
-    /// Counts a connection to the Redis port. Fails at the client's limit.
+    /// Counts a new Redis connection until the returned guard is dropped. Fails if the client has reached its
+    /// connection limit.
     pub fn connect(&self) -> Result<Option<Counted>, Failure> {
         let Some(((client, grants), usage)) = self.judged().zip(self.usage.as_ref()) else { return Ok(None) };
-        // Connections are counted without a limit too, because a reload may set one.
+        // Count the connection even if there is no limit, because a reload of the grants may add one.
         let most = grants.connections_max(client).unwrap_or(u32::MAX);
         usage.redis_connections.add(most).map(Some).ok_or_else(|| {
             let message = format!("{client} has reached its limit of {most} Redis connections to this node");
@@ -88,7 +91,7 @@ impl Caller {
         })
     }
 
-    /// Checks a grant without counting a request against the rate limit.
+    /// Checks that the client has `role` in `namespace`, without counting a request against its rate limit.
     pub fn require(&self, method: &str, role: Role, namespace: &str) -> Result<(), Failure> {
         let Some((client, grants)) = self.judged() else { return Ok(()) };
         self.check_grant(client, &grants, method, role, namespace)
@@ -108,7 +111,8 @@ impl Caller {
         Err(self.access.refused(client, method, role, Some(namespace)))
     }
 
-    /// Counts a waiting request against the client's concurrency limit, if it has one.
+    /// Counts a waiting request against the client's in-flight limit, if it has one, until the returned guard
+    /// is dropped.
     pub(crate) fn enter(&self) -> Result<Option<Counted>, Failure> {
         let Some((client, grants)) = self.judged() else { return Ok(None) };
         let Some((usage, most)) = self.usage.as_ref().zip(grants.calls_under_way_max(client)) else {
@@ -120,10 +124,11 @@ impl Caller {
         })
     }
 
-    /// Checks the namespace's quota for a new session. `held` returns its sessions and bytes at this node.
+    /// Checks that the namespace's quota allows another session. `current_usage` returns the number of
+    /// sessions and bytes that the namespace has on this node.
     ///
     /// # Errors
-    /// The namespace is full.
+    /// Fails with `NAMESPACE_FULL` if the namespace has reached its quota.
     pub fn admit_session(&self, namespace: &str, held: impl FnOnce() -> (u64, u64)) -> Result<(), Failure> {
         let Some((client, grants)) = self.judged() else { return Ok(()) };
         let Some(Quota { sessions_max, bytes_max, .. }) = grants.quota(namespace) else { return Ok(()) };
@@ -141,10 +146,11 @@ impl Caller {
         Err(failure)
     }
 
-    /// Starts a request's audit line, for [`Self::ended`]; `None` if the request is not audited.
+    /// Starts the audit entry for a request, which [`Self::finish_audit`] completes. Returns `None` if the
+    /// request is not audited.
     ///
     /// # Errors
-    /// The request is audited, and the log cannot be written.
+    /// Fails if the audit log cannot be written and `audit.on_failure` is `refuse`.
     pub fn begin(&self, method: &str, namespace: &str) -> Result<Option<Entry>, Failure> {
         let (Some(audit), Some(method)) = (&self.access.audit, audited(method)) else { return Ok(None) };
         audit.admit()?;
@@ -153,20 +159,20 @@ impl Caller {
         Ok(Some(Entry { client, method, namespace, ..Entry::default() }))
     }
 
-    /// Writes a completed request's audit line; `failed` is its error reason.
+    /// Writes the audit entry of a completed request. `error_reason` is `None` if the request succeeded.
     pub fn ended(&self, entry: Option<Entry>, failed: Option<&str>) {
         if let Some(entry) = entry {
             self.access.record(Entry { outcome: failed.unwrap_or(DONE).to_owned(), ..entry });
         }
     }
 
-    /// Whether lists may show a namespace to the client.
+    /// Returns whether list responses may show `namespace` to the client.
     #[must_use]
     pub fn sees(&self, namespace: &str) -> bool {
         self.judged().is_none_or(|(client, grants)| grants.sees(client, namespace))
     }
 
-    /// The client and the grants that apply to it; `None` if it is unrestricted.
+    /// Returns the client's name and the current grants, or `None` if the caller is unrestricted.
     fn judged(&self) -> Option<(&str, Arc<Grants>)> {
         let client = self.client.as_deref().filter(|_| self.access.has_grants.load(Ordering::Acquire))?;
         Some((client, self.access.grants.read().clone()?))

@@ -1,4 +1,4 @@
-//! The file of grants.
+//! Parses and queries the grants file, which defines roles, rate limits and quotas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -9,29 +9,29 @@ use sojourn_base::security::identity::valid_name;
 
 use super::methods::Role;
 
-/// Stands for every client, or every namespace.
+/// The name that matches every client or every namespace.
 const EVERYBODY: &str = "*";
 
-/// Grants, limits and quotas in one file.
+/// The maximum total number of grants, limits and quotas in the file.
 const ENTRIES_MAX: usize = 10_000;
 
-/// A file of grants that cannot be used. Nothing of it is taken over.
+/// An error in loading a grants file. No part of an invalid file takes effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GrantsError {
-    /// It cannot be read.
+    /// The grants file cannot be read.
     #[error("cannot read the grants file {path}: {detail}")]
     Unreadable {
-        /// The file.
+        /// The path of the grants file.
         path: String,
-        /// What the system said.
+        /// The operating system's error message.
         detail: String,
     },
-    /// It is no TOML, or says what grants do not say.
+    /// The file is not valid TOML, or contains an invalid entry.
     #[error(transparent)]
     Unfit(#[from] ConfigError),
 }
 
-/// The file as it is written.
+/// The TOML structure of the grants file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
@@ -43,6 +43,7 @@ struct File {
     quota: Vec<Quota>,
 }
 
+/// A `[[grant]]` entry, which gives a client roles in a set of namespaces.
 #[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Grant {
@@ -52,6 +53,7 @@ struct Grant {
     roles: Vec<Role>,
 }
 
+/// A `[[limit]]` entry, which limits a client's requests and connections on each node.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Limit {
@@ -61,16 +63,17 @@ struct Limit {
     connections_max: Option<u32>,
 }
 
+/// A `[[quota]]` entry, which limits how much a namespace may store on each node.
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Quota {
     namespace: String,
     pub(super) sessions_max: Option<u64>,
-    /// Of the records of its sessions.
+    /// The maximum total size of the namespace's session records.
     pub(super) bytes_max: Option<u64>,
 }
 
-/// Who may do what, how fast, and with how many sessions.
+/// A validated grants file: each client's roles and limits, and each namespace's quota.
 #[derive(Default)]
 pub struct Grants {
     by_client: BTreeMap<String, Vec<Grant>>,
@@ -79,10 +82,10 @@ pub struct Grants {
 }
 
 impl Grants {
-    /// Reads a file.
+    /// Reads and validates the grants file at `path`.
     ///
     /// # Errors
-    /// It is unreadable or invalid.
+    /// Fails if the file is unreadable or invalid.
     pub fn read(path: &Path) -> Result<Self, GrantsError> {
         let text = sojourn_files::text::read(path).map_err(|error| GrantsError::Unreadable {
             path: path.display().to_string(),
@@ -91,10 +94,10 @@ impl Grants {
         Self::parse(&text)
     }
 
-    /// Reads a file's text.
+    /// Parses and validates the text of a grants file.
     ///
     /// # Errors
-    /// Says what is wrong, and where.
+    /// Fails if the text is invalid. The error names the offending line or entry.
     pub fn parse(text: &str) -> Result<Self, GrantsError> {
         let file: File = sojourn_base::toml_file::parse(text)?;
         if file.grant.len() + file.limit.len() + file.quota.len() > ENTRIES_MAX {
@@ -134,7 +137,8 @@ impl Grants {
         Ok(grants)
     }
 
-    /// Whether a client has a role, in a namespace if one is named.
+    /// Returns whether `client` has `role` in `namespace`. If `namespace` is `None`, any grant of the role is
+    /// enough.
     #[must_use]
     pub fn allows(&self, client: &str, role: Role, namespace: Option<&str>) -> bool {
         self.of(client).any(|grant| {
@@ -145,7 +149,8 @@ impl Grants {
         })
     }
 
-    /// The namespaces that a client's grants of a role name in full, and whether none of them has a pattern.
+    /// Returns the namespaces in which `client` is granted `role` by name, and whether that list is complete.
+    /// The list is incomplete if any of these grants uses a wildcard.
     pub(super) fn namespaces(&self, client: &str, role: Role) -> (BTreeSet<String>, bool) {
         let grants = self.of(client).filter(|grant| grant.roles.iter().any(|held| held.includes(role)));
         let (patterns, names): (BTreeSet<_>, _) =
@@ -153,40 +158,43 @@ impl Grants {
         (names, patterns.is_empty())
     }
 
-    /// Whether a client has any grant.
+    /// Returns whether `client` has at least one grant.
     #[must_use]
     pub fn knows(&self, client: &str) -> bool {
         self.of(client).next().is_some()
     }
 
-    /// Whether a client has any role in a namespace.
+    /// Returns whether `client` has any role in `namespace`.
     #[must_use]
     pub fn sees(&self, client: &str, namespace: &str) -> bool {
         self.of(client).any(|grant| grant.covers(namespace))
     }
 
-    /// Calls a second that a client may make at each node; none: as many as it wants.
+    /// Returns the client's rate limit on each node, in requests per second, or `None` if it has no limit.
     #[must_use]
     pub fn calls_per_second_max(&self, client: &str) -> Option<u32> {
         self.limit(client)?.calls_per_second_max
     }
 
-    /// Connections that a client may have to each node; none: as many as there is room for.
+    /// Returns the client's connection limit on each node, or `None` if it has no per-client limit.
     #[must_use]
     pub fn connections_max(&self, client: &str) -> Option<u32> {
         self.limit(client)?.connections_max
     }
 
-    /// Calls of a client that may wait at each node; none: as many as there is room for.
+    /// Returns how many of the client's requests may be waiting on each node, or `None` if it has no
+    /// per-client limit.
     pub(super) fn calls_under_way_max(&self, client: &str) -> Option<u32> {
         self.limit(client)?.calls_under_way_max
     }
 
     fn limit(&self, client: &str) -> Option<&Limit> {
+        // A client's own entry replaces the wildcard entry as a whole. The two are not merged field by field.
         self.limits.get(client).or_else(|| self.limits.get(EVERYBODY))
     }
 
-    /// What a namespace may have at each node; none: as much as it wants.
+    /// Returns the per-node quota for `namespace`, falling back to the wildcard quota. Returns `None` if
+    /// neither exists.
     pub(super) fn quota(&self, namespace: &str) -> Option<&Quota> {
         self.quotas.get(namespace).or_else(|| self.quotas.get(EVERYBODY))
     }
@@ -197,7 +205,7 @@ impl Grants {
 }
 
 impl Limit {
-    /// Keeps the limits that an earlier entry for the same client has set and this one has not.
+    /// Fills in the limits that this entry leaves unset from an earlier entry for the same client.
     fn or(self, earlier: &Self) -> Self {
         Self {
             calls_per_second_max: self.calls_per_second_max.or(earlier.calls_per_second_max),
@@ -267,7 +275,8 @@ fn check_client(section: &'static str, number: usize, client: &str) -> Result<()
     Err(invalid(section, number, "client", client, allowed))
 }
 
-/// A setting that means nothing: in which section, and in which one of them, from 1.
+/// Builds the error for an invalid field. `number` is the entry's position among the entries of `section`,
+/// starting at 1.
 fn invalid(section: &str, number: usize, field: &str, actual: &str, allowed: &str) -> GrantsError {
     let (field, actual) = (format!("{section} {number}: {field}"), format!("{actual:?}"));
     ConfigError::OutOfRange { field, actual, allowed: allowed.to_owned() }.into()

@@ -1,7 +1,8 @@
-//! Slows down, logs and audits password guessing, on every port that takes passwords.
+//! Slows down, logs and audits password guessing on every port that accepts passwords.
 //!
-//! Attempts are delayed, never rejected: behind a proxy all clients share an address, and a lockout would let anyone
-//! lock them out. Correct passwords wait too, or a guesser could take the delay itself for the response.
+//! Attempts are delayed but never rejected. Behind a proxy all clients share one address, so a lockout would
+//! let anyone lock them all out. Correct passwords are delayed too, because otherwise the delay itself would
+//! tell an attacker that a guess was wrong.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,32 +11,32 @@ use parking_lot::Mutex;
 
 use super::Access;
 
-/// Wrong passwords from one address for one user that cause no delay.
+/// The number of wrong passwords for one address and user after which logins are delayed.
 const FREE_FAILURES: u64 = 5;
 const DELAY: Duration = Duration::from_secs(1);
-/// Failures are forgotten after this long without another one.
+/// A source's failure count is reset after this long without a failed login.
 const MEMORY: Duration = Duration::from_secs(60);
 const SOURCES_MAX: usize = 4_096;
 
-/// Who tries to log in where.
+/// The key under which failed logins are counted: the kind of login, the remote host and the user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LoginSource {
-    /// The method in the audit log.
+    /// The kind of login, such as `console login`. The audit log records it as the method.
     method: &'static str,
     host: String,
     user: String,
 }
 
 impl LoginSource {
-    /// `address` is `host:port`. `user` must be empty unless it is configured, because people type passwords into the
-    /// wrong field.
+    /// Creates a source from a remote `host:port` address. Pass an empty `user` unless the name belongs to a
+    /// configured user: the name is logged, and people sometimes type their password into that field.
     pub fn new(method: &'static str, address: &str, user: &str) -> Self {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         Self { method, host: host.to_owned(), user: user.to_owned() }
     }
 }
 
-/// How often each source has failed, and when it last did.
+/// Each source's number of failed logins, and the monotonic time of its latest failure.
 #[derive(Default)]
 pub(super) struct FailedLogins(Mutex<BTreeMap<LoginSource, (u64, Duration)>>);
 
@@ -60,7 +61,8 @@ impl FailedLogins {
 }
 
 impl Access {
-    /// Checks a password with `check`, which returns `None` for a wrong one.
+    /// Runs the password `check`, after a delay if `source` has failed too often. `check` returns `None` for
+    /// a wrong password, which is counted and audited.
     pub async fn log_in<T>(&self, source: LoginSource, check: impl FnOnce() -> Option<T>) -> Option<T> {
         if self.failed_logins.count(&source, self.clock.monotonic()) >= FREE_FAILURES {
             tokio::time::sleep(DELAY).await;
@@ -69,7 +71,7 @@ impl Access {
         if login.is_none() {
             let failures = self.failed_logins.add(&source, self.clock.monotonic());
             let LoginSource { method, host, user } = &source;
-            // A guesser must not flood the log.
+            // Log exponentially less often, so that an attacker cannot flood the log.
             if failures.is_power_of_two() {
                 sojourn_base::warn!(method, from = host, user, failures, "login failed: wrong password");
             }

@@ -1,30 +1,32 @@
-//! PURE. The role that each method needs.
+//! The role that each gRPC method requires.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use serde::{Deserialize, Serialize};
 
-/// What a client is granted.
+/// A set of permissions that a grant gives to a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Role {
-    /// Reads sessions.
+    /// Allows reading sessions.
     Read,
-    /// Reads, makes, changes and ends sessions.
+    /// Allows reading, creating, updating and revoking sessions.
     App,
-    /// Follows what happens to sessions, and explains them.
+    /// Allows watching the change feed and explaining a session's history.
     Watch,
-    /// Copies a namespace.
+    /// Allows exporting a namespace.
     Export,
-    /// Changes policies, takes copies in, and ends all sessions of a namespace.
+    /// Allows changing policies, importing records, and revoking all sessions in a namespace.
     Admin,
-    /// Looks after the cluster and its nodes.
+    /// Allows inspecting and administering the cluster and its nodes.
     Operate,
 }
 
 impl Role {
-    /// All of them.
+    /// Every role, in declaration order.
     pub const ALL: [Self; 6] = [Self::Read, Self::App, Self::Watch, Self::Export, Self::Admin, Self::Operate];
 
-    /// As it stands in the file of grants.
+    /// Returns the role's name as it is written in the grants file.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -37,13 +39,14 @@ impl Role {
         }
     }
 
-    /// Whether who has this one has the other one, too.
+    /// Returns whether a client with this role also has the permissions of `other`.
     pub(super) fn includes(self, other: Self) -> bool {
         self == other || (self, other) == (Self::App, Self::Read)
     }
 }
 
-/// Each method that clients call, and the role that it needs. None: whoever has any.
+/// The path of every gRPC method that clients can call, and the role that it requires. `None` means that any
+/// grant is enough.
 pub const METHODS: &[(&str, Option<Role>)] = &[
     ("/sojourn.session.v1.SessionService/Create", Some(Role::App)),
     ("/sojourn.session.v1.SessionService/Get", Some(Role::Read)),
@@ -53,24 +56,24 @@ pub const METHODS: &[(&str, Option<Role>)] = &[
     ("/sojourn.session.v1.SessionService/Revoke", Some(Role::App)),
     ("/sojourn.session.v1.SessionService/Receipt", Some(Role::Read)),
     ("/sojourn.session.v1.SessionService/BatchGet", Some(Role::Read)),
-    // Each call on it needs its own.
+    // Each request on the stream is authorized separately.
     ("/sojourn.session.v1.SessionService/Pipeline", None),
     ("/sojourn.directory.v1.DirectoryService/ListSessions", Some(Role::Read)),
     ("/sojourn.directory.v1.DirectoryService/EndSession", Some(Role::App)),
     ("/sojourn.directory.v1.DirectoryService/EndAllSessions", Some(Role::App)),
     ("/sojourn.directory.v1.DirectoryService/EndNamespace", Some(Role::Admin)),
-    // A receipt's token names no namespace, and tells how far a write has come.
+    // A receipt token names no namespace, and reveals only how far a write has replicated.
     ("/sojourn.directory.v1.DirectoryService/Receipt", None),
     ("/sojourn.directory.v1.DirectoryService/GetPolicy", Some(Role::Read)),
     ("/sojourn.directory.v1.DirectoryService/SetPolicy", Some(Role::Admin)),
-    // Lists show the namespaces that the client has a grant for.
+    // List responses include only the namespaces for which the client has a grant.
     ("/sojourn.directory.v1.DirectoryService/ListPolicies", None),
     ("/sojourn.feed.v1.FeedService/Watch", Some(Role::Watch)),
     ("/sojourn.feed.v1.ExplainService/Explain", Some(Role::Watch)),
     ("/sojourn.export.v1.ExportService/Export", Some(Role::Export)),
     ("/sojourn.export.v1.ExportService/Import", Some(Role::Admin)),
     ("/sojourn.export.v1.ExportService/ListNamespaces", None),
-    // Client libraries find the nodes by these.
+    // Client libraries use these two methods to discover the nodes.
     ("/sojourn.cluster.v1.ClusterService/GetLayout", None),
     ("/sojourn.cluster.v1.ClusterService/WatchLayout", None),
     ("/sojourn.cluster.v1.ClusterService/GetStatus", Some(Role::Operate)),
@@ -87,7 +90,8 @@ pub const METHODS: &[(&str, Option<Role>)] = &[
     ("/grpc.health.v1.Health/Watch", None),
 ];
 
-/// Methods whose calls are in the audit log, as far as they change who is in, or what is allowed.
+/// The gRPC methods and Redis commands that are audited. An `Update` is audited only if it logs a principal
+/// in or out.
 const AUDITED: [&str; 14] = [
     "Create",
     "Update",
@@ -105,24 +109,26 @@ const AUDITED: [&str; 14] = [
     "SCAN",
 ];
 
-/// The name of a method without that of its service, if its calls are in the audit log.
+/// Returns the method name without its service prefix if the method is audited, and `None` otherwise.
 pub(super) fn audited(path: &str) -> Option<&str> {
     let name = short(path);
     AUDITED.contains(&name).then_some(name)
 }
 
-/// A path for the audit log. The client chooses it, so only those of methods and of the metrics page are repeated.
+/// Returns a form of `path` that is safe to write to the audit log. The client controls the path, so anything
+/// other than a known method or `/metrics` is replaced by a placeholder.
 pub(super) fn known_path(path: &str) -> &str {
     let is_known = METHODS.iter().any(|(known, _)| *known == path) || path == "/metrics";
     if is_known { path } else { "(other)" }
 }
 
-/// The name of a method without that of its service.
+/// Strips the service prefix from a gRPC method path.
 pub(super) fn short(path: &str) -> &str {
     path.rsplit('/').next().unwrap_or(path)
 }
 
-/// The role that a method needs; none if any will do. One that is not known needs [`Role::Operate`].
+/// Returns the role that the method at `path` requires, or `None` if any grant is enough. Unknown methods
+/// require [`Role::Operate`].
 #[must_use]
 pub const fn role_of(path: &str) -> Option<Role> {
     let mut at = 0;
@@ -136,7 +142,7 @@ pub const fn role_of(path: &str) -> Option<Role> {
     Some(Role::Operate)
 }
 
-/// The compiler cannot run the comparison of the standard library yet.
+/// Compares two byte slices. The standard `==` operator cannot be used in a `const fn` yet.
 const fn is_same(one: &[u8], other: &[u8]) -> bool {
     if one.len() != other.len() {
         return false;
@@ -151,8 +157,8 @@ const fn is_same(one: &[u8], other: &[u8]) -> bool {
     true
 }
 
-/// The method of a name as people write it: `Get`, `SessionService/Get`, or the whole path. None if there is no such
-/// method, or more than one.
+/// Resolves a method name such as `Get` or `SessionService/Get` to its full gRPC path, ignoring case. Returns
+/// `None` if the name is unknown or ambiguous.
 #[must_use]
 pub fn method(name: &str) -> Option<&'static str> {
     let name = name.trim_start_matches('/').to_ascii_lowercase();

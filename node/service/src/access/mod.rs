@@ -1,4 +1,4 @@
-//! What clients may do, by the file of grants. Without one every client may do everything.
+//! Access control for clients, based on the grants file. Without a grants file, every client has full access.
 
 mod caller;
 mod grants;
@@ -28,22 +28,23 @@ use self::methods::{known_path, short};
 use self::usage::Usage;
 use crate::audit::{Audit, Entry};
 
-/// Clients whose usage is tracked. Beyond that, all counts start again.
+/// The maximum number of clients whose usage is tracked. When it is exceeded, all usage counters are reset.
 const CLIENTS_MAX: usize = 10_000;
 
-/// Each client's denied requests get this many audit lines, and then one per second. Otherwise a client without any
-/// grant could rotate the whole history away.
+/// How many denied requests of one client are audited in a burst, before the rate drops to one per second.
+/// Without a limit, a client with no grants could flood the audit log until rotation deleted its history.
 const DENIAL_LINES_BURST: u64 = 1_000;
 
-/// The outcome of a call that was made.
+/// The outcome that the audit log records for a successful request.
 const DONE: &str = "OK";
 
-/// The grants that are in force, and how fast each client calls.
+/// A node's access control state: the current grants, each client's usage, and the audit log.
 pub struct Access {
     grants: RwLock<Option<Arc<Grants>>>,
-    /// Spares each request the lock while there are no grants. Grants are replaced, but never removed.
+    /// Lets requests skip the `grants` lock while access control is disabled. It never returns to `false`,
+    /// because grants can be replaced but not removed.
     has_grants: AtomicBool,
-    /// Wakes the streams and connections that depend on a grant.
+    /// Signaled when the grants are replaced, to wake the streams and connections that depend on them.
     renewals: watch::Sender<()>,
     usages: Mutex<HashMap<Arc<str>, Arc<Usage>>>,
     failed_logins: FailedLogins,
@@ -52,7 +53,8 @@ pub struct Access {
 }
 
 impl Access {
-    /// With these grants and this audit log, or without.
+    /// Creates the access control state. If `grants` is `None`, every client has full access. If `audit` is
+    /// `None`, nothing is audited.
     #[must_use]
     pub fn new(grants: Option<Grants>, audit: Option<Arc<Audit>>, clock: Arc<dyn Clock>) -> Arc<Self> {
         let has_grants = AtomicBool::new(grants.is_some());
@@ -68,7 +70,7 @@ impl Access {
         })
     }
 
-    /// Puts other grants in force, for all calls from now on.
+    /// Replaces the grants. The new grants apply immediately, including to open streams and connections.
     pub fn renew(&self, grants: Grants) {
         *self.grants.write() = Some(Arc::new(grants));
         self.has_grants.store(true, Ordering::Release);
@@ -82,6 +84,7 @@ impl Access {
         }
     }
 
+    /// Audits a denied request, and returns its `NOT_GRANTED` error.
     fn refused(&self, client: &str, method: &str, role: Role, namespace: Option<&str>) -> Failure {
         let namespace = namespace.map(printable);
         let failure = refused(client, role, namespace);
@@ -108,8 +111,9 @@ impl Access {
         });
     }
 
-    /// Completes with the first result of `check`, which runs now and after each change of the grants.
+    /// Runs `check` now and after each change to the grants, and returns its first `Some` result.
     async fn until<T>(&self, check: impl Fn() -> Option<T>) -> T {
+        // Subscribe before the first check, so that a change between the check and the wait is not missed.
         let mut renewals = self.renewals.subscribe();
         loop {
             if let Some(result) = check() {
@@ -120,14 +124,16 @@ impl Access {
         }
     }
 
-    /// Completes when a client loses its last grant. One that has none may stay connected, to be told so.
+    /// Waits until a client loses its last grant. A client that never had a grant stays connected, so that it
+    /// can receive the error that explains the denial.
     pub async fn until_revoked(&self, client: &str) {
         let is_known = || self.grants.read().as_ref().is_none_or(|grants| grants.knows(client));
         self.until(|| is_known().then_some(())).await;
         self.until(|| (!is_known()).then_some(())).await;
     }
 
-    /// A caller by its certificate. Calls without one come from this process.
+    /// Returns the `Caller` for a TLS peer identity. Other nodes are unrestricted, as are in-process
+    /// requests, which have no identity.
     pub fn caller(self: &Arc<Self>, identity: Option<&PeerIdentity>) -> Caller {
         match identity {
             Some(PeerIdentity::Client { name }) => self.client(name),
@@ -137,7 +143,7 @@ impl Access {
         }
     }
 
-    /// A client by its name.
+    /// Returns the `Caller` for the client with this name.
     pub fn client(self: &Arc<Self>, name: &str) -> Caller {
         let client: Arc<str> = name.into();
         let usage = self.grants.read().is_some().then(|| self.usage(&client));
@@ -152,16 +158,19 @@ impl Access {
         usages.entry(client.clone()).or_default().clone()
     }
 
-    /// Connections that a client may have to this node; none: as many as there is room for.
+    /// Returns the maximum number of connections that a client may have to this node, or `None` if it has no
+    /// per-client limit.
     pub fn connections_max(&self, identity: &PeerIdentity) -> Option<u32> {
         let PeerIdentity::Client { name } = identity else { return None };
         self.grants.read().as_ref()?.connections_max(name)
     }
 
-    /// Whether a client may call a method at all; in which namespaces is asked of its [`Caller`].
+    /// Checks whether a client may call the method at `path` in any namespace. [`Caller`] checks the specific
+    /// namespace later.
     ///
     /// # Errors
-    /// It may not.
+    /// Fails with `NOT_GRANTED` if the client has no grants, or if the method requires the `operate` role and
+    /// the client lacks it.
     pub fn may_call(&self, identity: &PeerIdentity, path: &str) -> Result<(), Failure> {
         let (PeerIdentity::Client { name }, Some(grants)) = (identity, self.grants.read().clone()) else {
             return Ok(());
@@ -177,7 +186,8 @@ impl Access {
     }
 }
 
-/// A request's namespace for errors and audit lines. It is not validated yet, so it may be huge, or a misplaced secret.
+/// Returns a form of `namespace` that is safe to put in errors and audit lines. The name has not been
+/// validated yet, so it could be huge, or a secret in the wrong field.
 fn printable(namespace: &str) -> &str {
     if namespace.is_empty() || valid_name(namespace) { namespace } else { "(invalid)" }
 }

@@ -1,4 +1,4 @@
-//! What one client is using at this node: its request rate, its requests in flight and its connections.
+//! Tracks one client's usage of this node: its request rate, in-flight requests and connections.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -8,20 +8,22 @@ use sojourn_base::rate_limiter::RateLimiter;
 #[derive(Default)]
 pub(super) struct Usage {
     pub(super) requests: RateLimiter,
-    /// Audit lines for denied requests.
+    /// Limits how many audit lines the client's denied requests produce.
     pub(super) denials: RateLimiter,
     pub(super) in_flight: Gauge,
     pub(super) redis_connections: Gauge,
 }
 
+/// Counts the requests or connections that a client currently has open.
 #[derive(Default)]
 pub(super) struct Gauge(Arc<AtomicU32>);
 
-/// Counts against a client's limit until it is dropped.
+/// A guard that counts one request or connection against a client's limit until it is dropped.
 pub struct Counted(Arc<AtomicU32>);
 
 impl Gauge {
-    /// `None` if the limit is reached.
+    /// Increments the count and returns a guard that decrements it on drop. Returns `None` if the count has
+    /// reached `limit`.
     pub(super) fn add(&self, limit: u32) -> Option<Counted> {
         let add = |count| (count < limit).then(|| count + 1);
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;

@@ -1,45 +1,53 @@
-//! PURE. Lines of JSON, each sealed together with the seal of the line before.
+//! The audit log's hash chain. Each JSON line ends with a *seal*: a keyed hash of the line and the previous
+//! line's seal.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::fmt::Write as _;
 
 use serde::{Deserialize, Serialize};
 
-/// The last field of a line.
+/// The text that introduces the seal, which is the last field of every line.
 const SEAL: &str = ",\"seal\":\"";
-/// Hexadecimal digits of a seal.
+/// The length of a seal, in hexadecimal digits.
 const SEAL_DIGITS: usize = 64;
-/// How every line starts.
+/// The text with which every line starts.
 const START: &str = "{\"number\":";
-/// Lines of format 1 have no such field. Their files cannot prove their first line, and may contain torn lines.
+/// The format version of new lines.
+///
+/// Format 1 lines have no `format` field. In that format, the first line of a rotated log cannot be verified,
+/// and files may contain torn lines.
 const FORMAT: u32 = 2;
 
-/// What is told of one call.
+/// The audit record of one request.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Entry {
-    /// When it was answered, in milliseconds since the Unix epoch.
+    /// When the request completed, in milliseconds since the Unix epoch.
     pub at_ms: u64,
-    /// The name in the client's certificate, or of the Redis user; empty: a node, or this process.
+    /// The name in the client's certificate, or the Redis user name. It is empty for another node or this
+    /// process.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub client: String,
-    /// The gRPC method.
+    /// The name of the gRPC method, Redis command or other audited action.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub method: String,
-    /// The namespace.
+    /// The namespace that the request accessed, if any.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub namespace: String,
-    /// The session's key, as in the change feed: of no use as an id.
+    /// The session key, as it appears in the change feed. It cannot be used as a session ID.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub session: String,
-    /// Somebody logged in by it.
+    /// Whether the request logged a principal in.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub login: bool,
-    /// `OK`, or why it was refused or has failed.
+    /// `OK`, or the reason why the request was rejected or failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub outcome: String,
-    /// So many lines are missing before this one.
+    /// The number of lines that were lost before this one.
     #[serde(skip_serializing_if = "is_none")]
     pub lost: u64,
-    /// Denied requests before this line that have no line of their own, because their clients sent too many.
+    /// The number of earlier denied requests that were not logged individually, because their clients
+    /// exceeded the limit on denial lines.
     #[serde(skip_serializing_if = "is_none")]
     pub omitted_denials: u64,
 }
@@ -48,7 +56,7 @@ fn is_none(lost: &u64) -> bool {
     *lost == 0
 }
 
-/// An entry with its place.
+/// The JSON form of an entry and its position in the chain, before the seal is appended.
 #[derive(Serialize)]
 struct Line<'a> {
     number: u64,
@@ -62,16 +70,19 @@ struct Line<'a> {
     after_format_1: bool,
 }
 
-/// A line as it was read. Nothing in it can be believed before its seal is checked.
+/// A line that was parsed from the log. Its fields cannot be trusted until its seal has been verified.
 #[derive(Deserialize)]
 pub(super) struct SealedLine<'a> {
     pub(super) number: u64,
     format: Option<u32>,
-    /// The first line of a file repeats the seal before it, so that it can be verified after older files are gone.
+    /// The previous line's seal. The first line of each file includes it, so that the file can be verified
+    /// after older files are deleted.
     previous: Option<&'a str>,
-    /// Vouches that what precedes this line was written in format 1. Otherwise anyone could claim that.
+    /// Whether the preceding lines were written in format 1. The seal covers this flag, so an attacker cannot
+    /// pass off edits as format 1 leftovers.
     #[serde(default)]
     pub(super) after_format_1: bool,
+    /// The part of the line that the seal authenticates.
     #[serde(skip)]
     text: &'a str,
     #[serde(skip)]
@@ -79,7 +90,7 @@ pub(super) struct SealedLine<'a> {
 }
 
 impl<'a> SealedLine<'a> {
-    /// `line` is without its line break.
+    /// Parses a line, given without its line break. Returns `None` if it is not a complete, sealed line.
     pub(super) fn parse(line: &'a [u8]) -> Option<Self> {
         let line = str::from_utf8(line).ok()?;
         let (text, rest) = line.rsplit_once(SEAL)?;
@@ -93,7 +104,8 @@ impl<'a> SealedLine<'a> {
     }
 }
 
-/// Whether this can be what a crash has left of a line. After a power failure, zeros may replace the missing part.
+/// Returns whether `line` could be the remainder of a write that a crash interrupted. After a power failure,
+/// the missing part may read as zeros.
 pub(super) fn is_torn(line: &[u8]) -> bool {
     let line = String::from_utf8_lossy(line);
     let line = line.trim_end_matches('\0');
@@ -102,7 +114,7 @@ pub(super) fn is_torn(line: &[u8]) -> bool {
     START.starts_with(line) || line.starts_with(START) && is_unfinished()
 }
 
-/// The end of the log so far.
+/// The head of the hash chain: the number and seal of the last line.
 #[derive(Clone)]
 pub(super) struct Chain {
     key: [u8; 32],
@@ -113,12 +125,12 @@ pub(super) struct Chain {
 }
 
 impl Chain {
-    /// That of an empty log.
+    /// Creates the chain for an empty log.
     pub(super) fn new(key: [u8; 32], node: &str) -> Self {
         Self { key, node: node.to_owned(), number: 0, seal: String::new(), ends_in_format_1: false }
     }
 
-    /// The next line, including its line break.
+    /// Seals `entry` as the next line, advances the chain, and returns the line with its line break.
     pub(super) fn line(&mut self, entry: &Entry, starts_file: bool) -> String {
         self.number += 1;
         let line = Line {
@@ -130,7 +142,7 @@ impl Chain {
             after_format_1: std::mem::take(&mut self.ends_in_format_1),
         };
         let mut text = serde_json::to_string(&line).unwrap_or_default();
-        // Its last brace comes after the seal.
+        // Remove the closing brace, which is added back after the seal.
         text.pop();
         self.seal = self.seal_of(&text);
         let _ = writeln!(text, "{SEAL}{}\"}}", self.seal);
@@ -142,7 +154,7 @@ impl Chain {
         hasher.update(self.seal.as_bytes()).update(text.as_bytes()).finalize().to_hex().to_string()
     }
 
-    /// Continues with the oldest line that is left. Returns whether that line is authentic.
+    /// Starts the chain at the oldest remaining line. Returns whether that line is authentic.
     pub(super) fn begin(&mut self, line: &SealedLine<'_>) -> bool {
         if let Some(previous) = line.previous {
             previous.clone_into(&mut self.seal);
@@ -151,14 +163,14 @@ impl Chain {
         self.follow(line)
     }
 
-    /// Continues with the next line. Returns whether it is the one that was written here.
+    /// Advances the chain to `line`. Returns whether the line has the expected number and a valid seal.
     pub(super) fn follow(&mut self, line: &SealedLine<'_>) -> bool {
         let follows = self.number.checked_add(1) == Some(line.number) && self.seal_of(line.text) == line.seal;
         self.resume(line);
         follows
     }
 
-    /// Continues after a line without checking it.
+    /// Advances the chain to `line` without verifying it.
     pub(super) fn resume(&mut self, line: &SealedLine<'_>) {
         line.seal.clone_into(&mut self.seal);
         self.number = line.number;

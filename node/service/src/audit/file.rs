@@ -1,4 +1,5 @@
-//! The files of the log: `NAME` is written, `NAME.1` is the one before it, and so on.
+//! Writes and rotates the audit log files. `NAME` is the current file, `NAME.1` is the previous one, and so
+//! on.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -7,21 +8,23 @@ use std::path::{Path, PathBuf};
 use super::AuditConfig;
 use super::chain::{Chain, Entry, SealedLine, is_torn};
 
-/// How much of a file's end is read first. Earlier releases could write longer lines.
+/// How many bytes to read initially from the end of a file to find its last line. The window grows if needed,
+/// because earlier releases could write longer lines.
 const TAIL_BYTES: u64 = 64 << 10;
 
-/// The file that is written.
+/// The writer for the current audit log file.
 pub(super) struct LogFile {
     config: AuditConfig,
     file: Option<File>,
     chain: Chain,
-    /// The file has a sealed line, so the next one need not repeat the previous seal.
+    /// Whether the current file has a sealed line. If so, the next line does not need to repeat the previous
+    /// seal.
     has_line: bool,
-    /// A torn line was removed at the start, and the log does not report that yet.
+    /// Whether a torn line was removed when the log was opened. The log must then report one lost line.
     pub(super) has_lost_line: bool,
 }
 
-/// The file before the newest one by so many places.
+/// Returns the path of the rotated file with this `index`. Index 0 is the current file.
 pub(super) fn older(path: &Path, places: u32) -> PathBuf {
     if places == 0 {
         return path.to_owned();
@@ -32,7 +35,7 @@ pub(super) fn older(path: &Path, places: u32) -> PathBuf {
 }
 
 impl LogFile {
-    /// Opens the newest file, and finds the place after its last line.
+    /// Opens the current file, and resumes the hash chain after the log's last line.
     pub(super) fn open(config: &AuditConfig, chain: Chain) -> Result<Self, String> {
         let mut log =
             Self { config: config.clone(), file: None, chain, has_line: false, has_lost_line: false };
@@ -45,6 +48,7 @@ impl LogFile {
     fn resume(&mut self) -> io::Result<()> {
         self.reopen()?;
         let mut has_torn_lines = false;
+        // The current file may be empty after a rotation, so search the older files too.
         for place in 0..=self.config.files_max {
             let path = older(&self.config.file, place);
             let tail = match Tail::read(&path) {
@@ -63,7 +67,7 @@ impl LogFile {
         Ok(())
     }
 
-    /// Makes a file end with a line break.
+    /// Makes a file end with a line break, by adding a missing one or truncating a torn line.
     fn repair(&mut self, path: &Path, tail: &Tail) -> io::Result<()> {
         let open = || OpenOptions::new().append(true).open(path);
         match tail.end {
@@ -76,18 +80,20 @@ impl LogFile {
         }
     }
 
-    /// Adds lines for all of the entries or for none.
+    /// Appends a line for each entry, rotating the file first if needed. Either all lines are written, or
+    /// none.
     pub(super) fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
         let mut bytes = self.file()?.metadata()?.len();
         let (mut text, mut chain) = self.seal(entries, bytes == 0 || !self.has_line);
         if bytes > 0 && bytes + text.len() as u64 > self.config.file_bytes_max {
             self.rotate()?;
             bytes = 0;
+            // Seal the entries again, because the first line of a new file must include the previous seal.
             (text, chain) = self.seal(entries, true);
         }
         let file = self.file()?;
         if let Err(error) = file.write_all(text.as_bytes()) {
-            // What got there is taken back, so that the same lines can be written again.
+            // Truncate any partial write, so that the same lines can be retried.
             let _ = file.set_len(bytes);
             self.file = None;
             return Err(error);
@@ -97,6 +103,8 @@ impl LogFile {
         Ok(())
     }
 
+    /// Seals `entries` on a copy of the chain, so that a failed write does not advance it. Returns the lines
+    /// and the updated copy.
     fn seal(&self, entries: &[Entry], starts_file: bool) -> (String, Chain) {
         let mut chain = self.chain.clone();
         let lines =
@@ -137,18 +145,19 @@ impl LogFile {
     }
 }
 
-/// The end of a file.
+/// What was found at the end of a log file.
 struct Tail {
-    /// The last sealed line.
+    /// The last complete line that has a seal, if there is one.
     last_line: Option<Vec<u8>>,
-    /// Torn lines with a line break follow it, as format 1 left them.
+    /// Whether newline-terminated torn lines follow the last sealed line. Only format 1 left such lines
+    /// behind.
     has_torn_lines: bool,
     end: End,
 }
 
 enum End {
     LineBreak,
-    /// Only the line break is missing.
+    /// The last line is complete except for its line break.
     WholeLine,
     TornLine {
         starts_at: u64,
@@ -167,7 +176,7 @@ impl Tail {
             file.read_to_end(&mut bytes)?;
             let mut lines: Vec<&[u8]> = bytes.split(|byte| *byte == b'\n').collect();
             if start > 0 {
-                // The window may start within a line.
+                // Drop the first line, because the window may start in the middle of it.
                 lines.remove(0);
             }
             let tail = Self::of(&lines, length)?;
@@ -178,7 +187,8 @@ impl Tail {
         }
     }
 
-    /// The last of `lines` is what follows the last line break of a file of `length` bytes.
+    /// Classifies the last `lines` of a file that is `length` bytes long. The final element of `lines` is the
+    /// text after the file's last line break.
     fn of(lines: &[&[u8]], length: u64) -> io::Result<Self> {
         let last_sealed = lines.iter().rposition(|line| SealedLine::parse(line).is_some());
         let rest = &lines[last_sealed.map_or(0, |index| index + 1)..];

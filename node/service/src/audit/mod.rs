@@ -1,4 +1,4 @@
-//! The tamper-evident audit log: who did what to which session, one line each.
+//! The tamper-evident audit log. Each line records which client did what to which session.
 
 mod chain;
 mod file;
@@ -19,14 +19,14 @@ pub use verify::{Verified, VerifyError, verify};
 use self::chain::Chain;
 use self::file::LogFile;
 
-/// Lines that wait for the disk. Beyond that they are lost, and counted.
+/// The maximum number of entries that are queued for writing. Further entries are dropped and counted.
 const WAITING_MAX: usize = 1 << 16;
-/// Lines that are written in one go.
+/// The maximum number of queued entries that are written in one batch.
 const LINES_AT_ONCE: usize = 1_024;
-/// How long the disk is left alone after it has refused a write.
+/// How long to wait before retrying a failed write.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// See the module.
+/// A handle to the audit log. It queues entries for a background thread, so requests never wait for the disk.
 pub struct Audit {
     lines: mpsc::Sender<Entry>,
     state: Arc<State>,
@@ -42,10 +42,11 @@ struct State {
 }
 
 impl Audit {
-    /// Opens the log and goes on from its last line. `key` makes its seals, `node` stands in each line.
+    /// Opens the audit log and continues after its last line. `key` authenticates the lines, and each line
+    /// includes the name `node`.
     ///
     /// # Errors
-    /// The file cannot be read or written, or its last line was not written with this key.
+    /// Fails if the file cannot be read or written, or if it does not end with an audit log entry.
     pub fn open(
         config: &AuditConfig,
         key: [u8; 32],
@@ -60,10 +61,10 @@ impl Audit {
         Ok(Arc::new(Self { lines, state, on_failure: config.on_failure, clock: env.clock.clone() }))
     }
 
-    /// Whether a call may be made that is to be in the log.
+    /// Checks whether an audited request may proceed.
     ///
     /// # Errors
-    /// The log cannot be written, and such calls are refused then.
+    /// Fails if the log cannot be written and `audit.on_failure` is `refuse`.
     pub fn admit(&self) -> Result<(), Failure> {
         if self.on_failure == OnFailure::Refuse && self.state.has_failed.load(Ordering::Relaxed) {
             let message =
@@ -73,12 +74,13 @@ impl Audit {
         Ok(())
     }
 
-    /// Counts a denied request that gets no line of its own. The next line reports it.
+    /// Counts a denied request that does not get its own line. The next line reports the count.
     pub fn omit_denial(&self) {
         self.state.omitted_denials.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Writes a line soon.
+    /// Timestamps an entry and queues it for writing. If the queue is full, the entry is dropped and counted
+    /// as lost.
     pub fn record(&self, entry: Entry) {
         let omitted_denials = self.state.omitted_denials.swap(0, Ordering::Relaxed);
         let entry = Entry { at_ms: self.clock.wall_ms(), omitted_denials, ..entry };
@@ -91,13 +93,14 @@ impl Audit {
 
 impl Drop for Audit {
     fn drop(&mut self) {
+        // Write a final line, so that the count of omitted denials is not lost.
         if self.state.omitted_denials.load(Ordering::Relaxed) > 0 {
             self.record(Entry::default());
         }
     }
 }
 
-/// Writes lines until nobody can make any.
+/// Writes queued entries in batches, and retries failed writes, until the `Audit` is dropped.
 fn write(mut waiting: mpsc::Receiver<Entry>, mut file: LogFile, state: &State, clock: &dyn Clock) {
     let mut entries = Vec::new();
     while let Some(first) = waiting.blocking_recv() {
@@ -115,6 +118,7 @@ fn write(mut waiting: mpsc::Receiver<Entry>, mut file: LogFile, state: &State, c
             if !state.has_failed.swap(true, Ordering::Relaxed) {
                 sojourn_base::error!(%error, "cannot write the audit log");
             }
+            // The `Audit` has been dropped, so stop retrying instead of blocking the shutdown.
             if waiting.is_closed() {
                 return;
             }

@@ -15,7 +15,7 @@ fn config(dir: &tempfile::TempDir) -> AuditConfig {
     }
 }
 
-/// Writes lines as one process after the other does.
+/// Simulates `runs` consecutive node runs, each of which appends `lines` lines.
 fn write_all(config: &AuditConfig, processes: u64, lines: u64) {
     for _ in 0..processes {
         let mut file = LogFile::open(config, Chain::new(KEY, "eu-1")).unwrap();
@@ -122,8 +122,8 @@ fn another_file_is_left_alone() {
     }
 }
 
-/// 17293d7 wrote this log: three lines, a crash within the fourth, a line with a 200 KB namespace, and a torn last line
-/// that a start has ended with a line break.
+/// The fixture was written by a release that used format 1. It contains three lines, a fourth that a crash
+/// tore, a line with a 200 KB namespace, and a torn last line that a restart terminated with a line break.
 #[test]
 fn a_log_of_format_1_verifies_and_continues() {
     let key = sojourn_base::security::ClusterKey::parse(&"5a".repeat(32)).unwrap().audit_key();
@@ -152,7 +152,7 @@ async fn calls_are_refused_or_go_on_while_the_log_cannot_be_written() {
         let dir = tempfile::tempdir().unwrap();
         let folder = dir.path().join("logs");
         std::fs::create_dir(&folder).unwrap();
-        // Each line begins a new file, which needs the folder.
+        // Every line triggers a rotation, which fails while the directory is missing.
         let file = folder.join("audit.jsonl");
         let config = AuditConfig { file: file.clone(), on_failure, file_bytes_max: 1, files_max: 2 };
         let audit = Audit::open(&config, KEY, "eu-1", &Environment::real()).unwrap();

@@ -1,4 +1,4 @@
-//! Checks that a log is as it was written.
+//! Verifies that an audit log has not been tampered with.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -8,51 +8,53 @@ use super::chain::{Chain, SealedLine, is_torn};
 use super::file::older;
 use sojourn_config::AUDIT_FILES_MAX;
 
-/// A log that is whole.
+/// A summary of an audit log that passed verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
-    /// The number of its first line: more than 1 if older files are gone.
+    /// The number of the log's first line. It is greater than 1 if older files have been deleted.
     pub first: u64,
-    /// The number of its last line; 0 if there is none.
+    /// The number of the log's last line, or 0 if the log is empty.
     pub last: u64,
-    /// Files that it is in.
+    /// The number of files that the log spans.
     pub files: u32,
-    /// Ends of lines that are missing, since a process ended while it wrote.
+    /// The number of incomplete lines, which a process leaves if it stops during a write.
     pub torn: u64,
-    /// False only for a rotated log of an earlier release, whose first line has nothing to be checked against.
+    /// Whether the first line was verified. This is `false` only for a rotated format 1 log, whose first line
+    /// does not include the previous seal.
     pub first_is_verified: bool,
 }
 
-/// A log that is not.
+/// The reason why an audit log failed verification.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
-    /// It cannot be read.
+    /// A log file cannot be read.
     #[error("cannot read {path}: {error}")]
     Unreadable {
-        /// The file.
+        /// The path of the log file.
         path: String,
-        /// Why.
+        /// The underlying I/O error.
         error: std::io::Error,
     },
-    /// A line was changed, left out or added, or the log was written with another cluster key.
+    /// A line was edited, removed or inserted, or the log was written with a different cluster key.
     #[error(
         "{path}, line {line}: the entry does not chain to the previous one; the log was modified or belongs \
          to another cluster"
     )]
     Changed {
-        /// The file.
+        /// The path of the log file.
         path: String,
-        /// The line, from 1.
+        /// The line number within the file, starting at 1.
         line: u64,
     },
 }
 
-/// Reads the log that ends in a file, older files first.
+/// Verifies the audit log at `path` and its rotated files, from oldest to newest.
 ///
 /// # Errors
-/// It cannot be read, or is not as it was written.
+/// Fails if a file cannot be read, or if the log has been modified.
 pub fn verify(path: &Path, key: [u8; 32]) -> Result<Verified, VerifyError> {
-    // A gap in the numbers must not hide the files behind it.
+    // Check every index instead of stopping at the first missing one, so that deleting a file cannot hide the
+    // older ones.
     let older_files = (1..AUDIT_FILES_MAX).rev().map(|place| older(path, place)).filter(|path| path.exists());
     let paths: Vec<PathBuf> = older_files.chain([path.to_owned()]).collect();
     let verified =
@@ -67,7 +69,8 @@ pub fn verify(path: &Path, key: [u8; 32]) -> Result<Verified, VerifyError> {
 struct Verifier {
     chain: Chain,
     verified: Verified,
-    /// The error for a line that only format 1 allows, until an authentic line shows that the log has this format.
+    /// The error for a line that is acceptable only in format 1. It is discarded if an authentic line proves
+    /// that the log used that format.
     unproven: Option<VerifyError>,
 }
 
@@ -93,7 +96,8 @@ impl Verifier {
                 return Err(changed());
             }
             self.verified.torn += u64::from(!text.is_empty());
-            // A node may be writing the very last line right now.
+            // A torn line without a line break is accepted, because a node may be writing it right now. Only
+            // format 1 allows a torn line with a line break.
             if text.len() < bytes.len() {
                 self.unproven.get_or_insert_with(changed);
             }
@@ -108,6 +112,8 @@ impl Verifier {
             let proves_format_1 = line.is_format_1() || line.after_format_1;
             return self.unproven.take().filter(|_| !proves_format_1).map_or(Ok(()), Err);
         }
+        // The only line that may fail verification is the first line of a rotated format 1 log, which lacks
+        // the previous seal.
         if !(is_first && line.is_format_1() && line.number > 1) {
             return Err(changed());
         }

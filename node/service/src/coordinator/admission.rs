@@ -1,4 +1,4 @@
-//! Whether the node takes a call now, and how long that call may take.
+//! Admission control: readiness checks, the in-flight limit and request deadlines.
 
 use std::future::Future;
 use std::time::Duration;
@@ -8,14 +8,14 @@ use tokio::sync::SemaphorePermit;
 
 use super::{Attempt, Coordinator, Deadline, Progress, Target};
 
-/// Long enough for a catch-up of one round trip between regions.
+/// How long a request waits for this node to catch up. It allows for one round trip between regions.
 const CATCH_UP_WAIT: Duration = Duration::from_millis(300);
 
 impl Coordinator {
-    /// Carries a call out within its deadline, if this node takes calls and has room for one more.
+    /// Runs a request with a deadline, if this node is ready and has a free in-flight slot.
     ///
     /// # Errors
-    /// The node is not ready or overloaded, the deadline passed, or the call failed.
+    /// The node is not ready or is overloaded, the deadline passed, or the request failed.
     pub async fn admitted<T, Outcome: Future<Output = Result<T, Failure>>>(
         &self,
         timeout: Option<Duration>,
@@ -25,11 +25,11 @@ impl Coordinator {
         self.in_time(timeout, call).await
     }
 
-    /// Takes an in-flight slot, so that a node that stops waits for the request.
+    /// Acquires an in-flight slot, which makes a graceful shutdown wait for the request.
     pub(crate) fn enter(&self) -> Result<SemaphorePermit<'_>, Failure> {
         let slot = self.slots.try_acquire();
-        // A node that stops becomes unready and then waits for all slots. In this order, no write is accepted after the
-        // last one has been saved.
+        // Shutdown marks the node as not ready and then waits for all slots. Taking the slot before the
+        // readiness check ensures that no write is accepted after the final flush to disk.
         self.refuse_if_unready()?;
         slot.map_err(|_| {
             let message = "this node has too many requests in flight (api.calls_max)";
@@ -37,7 +37,8 @@ impl Coordinator {
         })
     }
 
-    /// The wall clock in milliseconds. Admission decides what a client is told about a clock that cannot be trusted.
+    /// Returns the wall-clock time in milliseconds since the Unix epoch. If the clock cannot be trusted, the
+    /// request goes through admission first, which decides what error the client gets.
     pub(super) fn now_ms(&self, progress: &Progress) -> Attempt<u64> {
         self.engine.trusted_wall_ms().or_else(|error| {
             progress.require_admission()?;
@@ -45,10 +46,10 @@ impl Coordinator {
         })
     }
 
-    /// Carries a call out within its deadline, also while this node takes no new calls.
+    /// Runs a request with a deadline, even if this node is not accepting new requests.
     ///
     /// # Errors
-    /// The deadline passed, or the call failed.
+    /// The deadline passed, or the request failed.
     pub async fn in_time<T, Outcome: Future<Output = Result<T, Failure>>>(
         &self,
         timeout: Option<Duration>,
@@ -61,12 +62,16 @@ impl Coordinator {
         })
     }
 
+    /// Checks that this node is ready to serve requests.
+    ///
     /// # Errors
-    /// The node is starting or stopping, or its clock cannot be trusted.
+    /// The node is starting or shutting down, or its clock cannot be trusted.
     pub fn refuse_if_unready(&self) -> Result<(), Failure> {
         self.ready_wall_ms().map(drop)
     }
 
+    /// Returns the wall-clock time in milliseconds since the Unix epoch, or an error if this node is not
+    /// ready.
     pub(crate) fn ready_wall_ms(&self) -> Result<u64, Failure> {
         let now_ms = self.engine.trusted_wall_ms()?;
         if self.readiness.is_ready() {
@@ -75,7 +80,7 @@ impl Coordinator {
         Err(Failure::new(Reason::NotReady, "this node is starting or shutting down"))
     }
 
-    /// Waits until this node has caught up, for a request that must be served from its own state.
+    /// Waits until this node has caught up with its peers, so that a request can be served from local state.
     pub(crate) async fn wait_until_current(&self, timeout: Duration) -> Result<(), Failure> {
         if self.engine.is_current() {
             return Ok(());
@@ -87,21 +92,23 @@ impl Coordinator {
         }
     }
 
-    /// As [`Self::wait_until_current`], but briefly, so that the client can still try another node.
+    /// Waits for this node to catch up, but only briefly, so that the client still has time to try another
+    /// node.
     pub async fn require_current(&self) -> Result<(), Failure> {
         self.wait_until_current(CATCH_UP_WAIT).await
     }
 
-    /// Whether a write with this idempotency key was made here.
+    /// Returns whether this node has recently applied a write to the session with this idempotency key.
     #[must_use]
     pub fn has_done(&self, target: Target, idempotency_key: &[u8]) -> bool {
         self.engine.has_done(&target.key, idempotency_key)
     }
 
-    /// Waits until no call is under way. Further ones find the node not ready.
+    /// Waits until no request is in flight. The caller must first mark the node as not ready, so that new
+    /// requests are rejected.
     pub async fn idle(&self) {
         let all = u32::try_from(self.config.calls_max).unwrap_or(u32::MAX);
-        // It fails only if the semaphore is closed, which nobody does.
+        // Acquiring fails only if the semaphore is closed, and it is never closed.
         let _ = self.slots.acquire_many(all).await;
     }
 }

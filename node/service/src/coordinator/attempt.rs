@@ -11,57 +11,62 @@ use super::commit::{Commit, Confirmation};
 use super::principals::{Eviction, Listing, Login};
 use super::receipt::Awaited;
 
-/// The result of work that never blocks. It is a `Result` so that `?` passes on both failures and waits.
+/// The result of one non-blocking attempt at a request. It is a `Result` so that `?` propagates both failures
+/// and waits.
 pub type Attempt<T, W = Wait> = Result<T, Stop<W>>;
 
-/// Why an attempt has no value.
+/// The reason why an attempt produced no value: the request either failed or must wait.
 pub enum Stop<W = Wait> {
-    /// The request has failed, and this is its response.
+    /// The request failed with this error.
     Failed(Failure),
     /// The request can continue after this wait.
     Wait(W),
 }
 
-/// What a request must wait for. [`Coordinator::resume`](super::Coordinator::resume) does the waiting.
+/// What a request must wait for before its next attempt. [`Coordinator::resume`](super::Coordinator::resume)
+/// does the waiting.
 pub enum Wait {
-    /// An in-flight slot and a deadline. A request needs them before it changes anything that it must then wait for,
-    /// so that a rejection for overload always means that nothing has changed.
+    /// Waits for an in-flight slot and a deadline. A request needs both before it makes a change that is
+    /// followed by a wait, so that an overload error always means that nothing has changed.
     Admission,
-    /// A session's record, from disk.
+    /// Waits for a session's record to load from disk.
     Record(Key),
-    /// The record of a policy or a principal, from disk or from another replica.
+    /// Waits for a policy or principal record to load from disk or from another replica.
     Directory(Key),
-    /// The writes that a causal token names.
+    /// Waits until this replica has the writes that a causal token covers.
     CausalToken(Target, Bytes),
-    /// The states of as many other replicas as a read's consistency level requires.
+    /// Waits for the session's state from as many other replicas as the read's consistency level requires.
     Quorum(Target, Consistency),
-    /// A lookup at the other replicas of a session that this one denies, with the request's causal token.
+    /// Waits for a lookup on the other replicas, because the session is unknown or expired here. Carries the
+    /// request's causal token.
     Lookup(Target, Bytes),
-    /// The rest of a partial record.
+    /// Waits for other replicas to supply the missing part of a partial record.
     RestOfRecord(Target),
-    /// The write that records the use of a replaced ID, before the request fails as given.
+    /// Waits for the write that records the use of a replaced session ID. The request then fails with the
+    /// given error.
     ReplayMark(Target, Box<Failure>),
-    /// The write that permanently ends sessions above a principal's limit.
+    /// Waits for the write that permanently evicts the sessions above a principal's session limit.
     Eviction(Box<Eviction>),
-    /// The write that adds a login to its principal's list.
+    /// Waits for the write that adds a login to its principal's session list.
     Login(Box<Login>),
-    /// The write that carries a session over into its principal's list of the current period.
+    /// Waits for the write that copies a session's list entry into its principal's record for the current
+    /// period.
     Relisting(Box<Listing>),
-    /// The write that removes a session from its principal's list.
+    /// Waits for the write that removes a session from its principal's session list.
     Unlisting(Box<Listing>),
-    /// A commit that the engine cannot complete from memory: it needs room in the log or the record from disk, or it
-    /// rejects the command.
+    /// Waits for a commit that the engine cannot complete on the fast path, because the log is full, the
+    /// record is on disk, or the command is rejected.
     Commit(Box<Commit>),
-    /// The fsync of a log block.
+    /// Waits for the fsync of the log block with this number.
     Sync(u64),
-    /// Other replicas' confirmations of a write.
+    /// Waits for other replicas to confirm a write.
     Confirmations(Box<Confirmation>),
-    /// The regions that must have applied a revocation.
+    /// Waits until the requested regions have applied a revocation.
     Receipt(Partition, VersionVector, Awaited),
 }
 
 impl<W> Stop<W> {
-    /// Converts the wait and keeps a failure.
+    /// Applies `convert` to a wait, and leaves a failure unchanged.
     pub(crate) fn map_wait<V>(self, convert: impl FnOnce(W) -> V) -> Stop<V> {
         match self {
             Self::Failed(failure) => Stop::Failed(failure),
@@ -70,7 +75,7 @@ impl<W> Stop<W> {
     }
 }
 
-/// Separates a failure from a wait, for a caller that handles the failure itself.
+/// Moves a failure into the `Ok` value so that the caller can handle it, while `?` still propagates waits.
 pub(super) fn catch<T>(attempt: Attempt<T>) -> Attempt<Result<T, Failure>> {
     match attempt {
         Ok(value) => Ok(Ok(value)),

@@ -1,8 +1,8 @@
-//! Causal tokens: what an answer reflects, for a later call on any node.
+//! Causal tokens, which let a later request on any node see at least the writes that a response reflected.
 //!
-//! A token is `version (1 byte), partition, count, then per origin: replica,
-//! incarnation, seq`, all LEB128 varints, origins ascending. Version 1 is below.
-//! A token holds nothing secret and says nothing about the session's id.
+//! A token consists of a version byte (currently 1), the partition and the number of origins, followed by
+//! each origin's replica ID, incarnation and sequence number. All numbers are LEB128 varints, and origins are
+//! in ascending order. A token contains no secrets and does not reveal the session ID.
 
 use bytes::Bytes;
 use crdts::CmRDT;
@@ -12,26 +12,26 @@ use sojourn_model::session::{Dot, Origin, Partition, ReplicaId, VersionVector};
 
 const VERSION: u8 = 1;
 
-/// Longest token that is read, in bytes; a vector of 1 000 origins takes about 8 000.
+/// The maximum accepted token size, in bytes. A version vector with 1,000 origins takes about 8,000 bytes.
 const TOKEN_BYTES_MAX: usize = 64 * 1024;
 
-/// What a token names.
+/// A decoded causal token, which identifies a set of writes in one partition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CausalToken {
-    /// The partition that the vector is about.
+    /// The partition that the version vector belongs to.
     pub partition: Partition,
-    /// Everything up to these numbers.
+    /// The highest sequence number that the token covers for each origin.
     pub vector: VersionVector,
 }
 
 impl CausalToken {
-    /// For an answer.
+    /// Encodes a version vector as a token for a response.
     #[must_use]
     pub fn encode(partition: Partition, vector: &VersionVector) -> Bytes {
         Bytes::copy_from_slice(&Self::encoded(partition, vector))
     }
 
-    /// The same, for a caller that copies it into an answer.
+    /// Encodes a token into a `Vec`, for callers that copy it into a response themselves.
     pub(super) fn encoded(partition: Partition, vector: &VersionVector) -> Vec<u8> {
         let mut token = Vec::with_capacity(8 + vector.dots.len() * 12);
         token.push(VERSION);
@@ -45,10 +45,10 @@ impl CausalToken {
         token
     }
 
-    /// From a call.
+    /// Decodes a token from a request.
     ///
     /// # Errors
-    /// [`Reason::MalformedToken`] if it was not made by `encode`.
+    /// [`Reason::MalformedToken`] if the token was not produced by `encode`.
     pub fn decode(token: &[u8]) -> Result<Self, Failure> {
         read(token).ok_or_else(|| {
             let message = "causal_token is not a token that this cluster returned";
@@ -70,6 +70,8 @@ fn read(token: &[u8]) -> Option<CausalToken> {
         let replica = ReplicaId(take(&mut rest).ok()?.try_into().ok()?);
         let origin = Origin { replica, incarnation: take(&mut rest).ok()?.try_into().ok()? };
         let seq = take(&mut rest).ok()?;
+        // Accept only what `encode` produces: nonzero sequence numbers, and origins in strictly ascending
+        // order.
         if seq == 0 || last.is_some_and(|last| last >= origin) {
             return None;
         }

@@ -1,4 +1,4 @@
-//! Updates and touches a valid session.
+//! The update and touch operations on a session.
 
 use std::borrow::Cow;
 
@@ -10,36 +10,36 @@ use super::principals::check_device;
 use super::write::{Plan, login_of, planned};
 use super::{Attempt, Call, Coordinator, Progress, Terms, WriteOptions, Written};
 
-/// Changes of a session's content.
+/// Changes to a session's content, together with the device name for a login.
 #[derive(Clone, Debug, Default)]
 pub struct SessionChanges {
-    /// What changes.
+    /// The changes to attributes, counters, sets and the login.
     pub changes: Changes,
-    /// The device of a login among them; empty: not known.
+    /// The device name, if the changes include a login. Empty if unknown.
     pub device: String,
 }
 
 /// A request to change a session's content.
 #[derive(Clone)]
 pub struct UpdateSession {
-    /// Always an update. It is kept in the engine's form so that no attempt has to copy it.
+    /// Always a `Command::Update`. It is stored as an engine command so that attempts do not have to copy it.
     command: Command,
-    /// The device of a login among the changes; empty if unknown.
+    /// The device name, if the changes include a login. Empty if unknown.
     pub device: String,
     /// Whether the response includes the session.
     pub return_session: bool,
-    /// Consistency, durability and ordering.
+    /// The write's consistency level, durability, idempotency key and causal token.
     pub options: WriteOptions,
 }
 
 impl UpdateSession {
-    /// A request without a device, whose response omits the session.
+    /// Creates a request that has no device name and does not return the session.
     #[must_use]
     pub fn new(update: Update, options: WriteOptions) -> Self {
         Self { command: Command::Update(update), device: String::new(), return_session: false, options }
     }
 
-    /// What changes, and under which conditions.
+    /// Returns the requested changes and their preconditions.
     pub(crate) fn update(&self) -> Cow<'_, Update> {
         match &self.command {
             Command::Update(update) => Cow::Borrowed(update),
@@ -48,14 +48,15 @@ impl UpdateSession {
     }
 }
 
-/// A live session is being used.
+/// A request to mark a session as in use, which extends its idle deadline.
 #[derive(Clone, Default)]
 pub struct TouchSession {
-    /// A new idle time-out, in milliseconds.
+    /// A new idle timeout in milliseconds, or `None` to keep the current one.
     pub idle_timeout_ms: Option<u64>,
-    /// Move the idle deadline to the second.
+    /// Whether to keep the idle deadline accurate to the second. By default, a touch that would barely move
+    /// the deadline is not written.
     pub exact_deadline: bool,
-    /// How the write is to be made.
+    /// The write's consistency level, durability, idempotency key and causal token.
     pub options: WriteOptions,
 }
 
@@ -67,6 +68,8 @@ impl Coordinator {
         plan: &mut Option<Plan<'a>>,
         progress: &mut Progress,
     ) -> Attempt<Written> {
+        // Listing a login and reading the session back may both need a wait, so admission must come before
+        // the write.
         if request.return_session || login_of(&request.command).is_some() {
             progress.require_admission()?;
         }
@@ -90,7 +93,7 @@ impl Coordinator {
         self.written(call, committed, false, progress)
     }
 
-    /// Plans a command that needs a valid session.
+    /// Checks that the session is valid, and prepares `command` for commit.
     pub(super) fn plan_change<'a>(
         &self,
         call: Call<'_>,
@@ -103,6 +106,8 @@ impl Coordinator {
         let options = options.clone().with_levels_of(&in_force.policy);
         let waits_after_commit = options.consistency.unwrap_or_default() != Consistency::LocalOne
             || options.durability.unwrap_or_default() == Durability::Synced;
+        // A request that is rejected as overloaded must have changed nothing, so it is admitted before the
+        // commit.
         if waits_after_commit {
             progress.require_admission()?;
         }

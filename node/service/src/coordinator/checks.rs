@@ -1,28 +1,29 @@
-//! Checks of the names that callers give.
+//! Validates the namespaces, principal names, revocation reasons and idempotency keys in requests.
 
 use sojourn_base::security::identity::valid_name;
 use sojourn_base::status::Failure;
 
-/// Longest name of a principal, in bytes: as long as a login may be by default (`session.auth_bytes_max`).
+/// The maximum length of a principal name, in bytes. It equals the default size limit of a login
+/// (`session.auth_bytes_max`).
 const PRINCIPAL_BYTES_MAX: usize = 4_096;
 
-/// Longest idempotency key, in bytes.
+/// The maximum length of an idempotency key, in bytes.
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 64;
 
 const NAME_ALLOWED: &str = "1 to 64 characters from [a-z0-9_.-]";
 
-/// Checks a namespace.
+/// Validates a namespace name.
 ///
 /// # Errors
-/// It is not as allowed.
+/// The name is not 1 to 64 characters from `[a-z0-9_.-]`.
 pub fn check_namespace(namespace: &str) -> Result<(), Failure> {
     if valid_name(namespace) { Ok(()) } else { Err(Failure::field("namespace", NAME_ALLOWED)) }
 }
 
-/// Checks the principal that a call is about.
+/// Validates a principal name.
 ///
 /// # Errors
-/// It is not as allowed.
+/// The name is empty or longer than 4,096 bytes.
 pub fn check_principal(principal: &str) -> Result<(), Failure> {
     if (1..=PRINCIPAL_BYTES_MAX).contains(&principal.len()) {
         return Ok(());
@@ -30,15 +31,15 @@ pub fn check_principal(principal: &str) -> Result<(), Failure> {
     Err(Failure::field("principal", "1 to 4096 bytes long").with("actual", principal.len()))
 }
 
-/// Checks the reason of a revocation.
+/// Validates the reason given for a revocation.
 ///
 /// # Errors
-/// It is not as allowed.
+/// The reason is not 1 to 64 characters from `[a-z0-9_.-]`.
 pub fn check_reason(reason: &str) -> Result<(), Failure> {
     if valid_name(reason) { Ok(()) } else { Err(Failure::field("reason", NAME_ALLOWED)) }
 }
 
-/// Checks an idempotency key.
+/// Checks that an idempotency key is not too long.
 pub(super) fn check_idempotency_key(key: &[u8]) -> Result<(), Failure> {
     if key.len() <= IDEMPOTENCY_KEY_BYTES_MAX {
         return Ok(());

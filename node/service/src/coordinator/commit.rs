@@ -14,21 +14,22 @@ use sojourn_storage::engine::{Committed, Durability, EngineError, ExecuteOptions
 use super::checks::check_idempotency_key;
 use super::{Attempt, Coordinator, Deadline, Denial, Progress, Stop, Target, Wait, WriteOptions};
 
-/// How a write is to be made and kept.
+/// A write's options after the policy has been applied, together with internal settings for the engine.
 #[derive(Clone, Default)]
 pub struct Terms {
-    /// What the caller says, or the policy.
+    /// The client's options, with the policy's defaults filled in.
     pub(crate) options: WriteOptions,
-    /// What the session may hold; none: by the node's configuration.
+    /// The limits on the session's content, or `None` to use the node's configuration.
     pub limits: Option<Arc<SessionLimits>>,
-    /// A receipt is given: other replicas are asked to confirm the write.
+    /// Whether the response includes a receipt, for which other replicas must confirm the write.
     pub(crate) receipt: bool,
-    /// See [`ExecuteOptions::is_new_key`].
+    /// Whether the session ID was randomly generated for this write, so that the engine can skip the disk
+    /// lookup.
     pub(crate) is_new_key: bool,
 }
 
 impl Terms {
-    /// How the engine is to carry the write out.
+    /// Converts these options into the engine's options for a write to `target`.
     pub(super) fn execute_options(&self, target: Target) -> ExecuteOptions {
         let WriteOptions { consistency, durability, idempotency_key, .. } = &self.options;
         ExecuteOptions {
@@ -43,7 +44,7 @@ impl Terms {
     }
 }
 
-/// A command that the engine could not commit from memory.
+/// A command that the engine could not commit on the fast path, saved for the driver to run.
 pub struct Commit {
     target: Target,
     command: Command,
@@ -51,7 +52,7 @@ pub struct Commit {
     causal_token: Bytes,
 }
 
-/// A write that other replicas must confirm.
+/// A committed write that is waiting for confirmations from other replicas.
 pub struct Confirmation {
     pub(super) target: Target,
     pub(super) committed: Committed,
@@ -59,7 +60,7 @@ pub struct Confirmation {
 }
 
 impl Coordinator {
-    /// Drives a write that needs no validity check: of a principal, a policy or an imported record.
+    /// Runs a write without a session validity check. Used for principals, policies and imported records.
     pub async fn write(
         &self,
         target: Target,
@@ -74,7 +75,8 @@ impl Coordinator {
         self.drive(Wait::Admission, deadline, attempt).await
     }
 
-    /// Applies a command, unless an earlier attempt has. [`Self::acknowledged`] has the result.
+    /// Applies a command, unless an earlier attempt has already done so. [`Self::require_acknowledgment`]
+    /// returns the result.
     pub(super) fn commit(
         &self,
         target: Target,
@@ -100,7 +102,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// The result of [`Self::commit`], once it is as durable and as widely replicated as its terms require.
+    /// Returns the result of [`Self::commit`] once the write has reached its required durability and
+    /// consistency level.
     pub(super) fn acknowledged<'p>(
         target: Target,
         terms: &Terms,
@@ -118,7 +121,8 @@ impl Coordinator {
         Ok(committed)
     }
 
-    /// Lets the engine wait for room, the record and the fsync. If it lacks the session, other replicas are asked.
+    /// Commits a command on the slow path, waiting for log space, the record and the fsync. If the session is
+    /// missing, expired or partial here, queries the other replicas and retries once.
     pub(super) async fn wait_for_commit(
         &self,
         commit: Commit,
@@ -144,10 +148,12 @@ impl Coordinator {
         }
     }
 
-    /// What a caller is told of a write that the engine has refused.
+    /// Converts the engine's rejection of a write into the client's error. Also records the use of a replaced
+    /// session ID.
     pub(super) async fn refusal(&self, target: Target, error: EngineError) -> Failure {
         match error {
-            // The engine tells that it ended; the record tells how.
+            // The engine reports only that the session was revoked. The time and the reason are in the
+            // record.
             EngineError::Refused(StepError::Revoked) => self.ended(target).await,
             EngineError::Refused(StepError::Rotated) => {
                 self.note_replay(target).await;
@@ -157,7 +163,7 @@ impl Coordinator {
         }
     }
 
-    /// How the session, or the id that was shown, came to its end.
+    /// Builds the error for a revoked session or a replaced session ID, with the details from the record.
     async fn ended(&self, target: Target) -> Failure {
         let Ok(Some(record)) = self.engine.read(target.key).await else { return StepError::Revoked.into() };
         let now_ms = self.env.clock.wall_ms();

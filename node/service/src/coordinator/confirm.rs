@@ -1,4 +1,4 @@
-//! Waiting until other replicas have confirmed a write.
+//! Waits for other replicas to confirm a write.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,14 +12,14 @@ use sojourn_storage::engine::Committed;
 
 use super::{CausalToken, Coordinator, Deadline, Target};
 
-/// Replicas by region.
+/// The number of replicas in each region.
 type Counts = BTreeMap<String, usize>;
 
-/// Pause between two looks at other replicas, where an earlier call made the write.
+/// How often other replicas are polled for the state that an earlier request wrote.
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 impl Coordinator {
-    /// Waits until as many replicas have a write as its level asks for.
+    /// Waits until as many replicas have confirmed a write as its consistency level requires.
     pub(super) async fn confirm(
         &self,
         target: Target,
@@ -28,10 +28,12 @@ impl Coordinator {
         deadline: Deadline,
     ) -> Result<(), Failure> {
         let wait = deadline.left_to_wait(&*self.env.clock);
+        // Without a dot, this request wrote nothing, so there are no acknowledgments to wait for.
         let Some(dot) = committed.dot else {
             return self.confirm_state(target, committed, level, wait).await;
         };
         let acks = |wait| self.replicas.wait_acks(target.partition, dot, level, wait);
+        // On shutdown, stop waiting and report the confirmations that have arrived so far.
         let outcome = match self.closing.run_until_cancelled(acks(wait)).await {
             Some(outcome) => outcome,
             None => acks(Duration::ZERO).await,
@@ -39,7 +41,8 @@ impl Coordinator {
         outcome.map_err(|short| self.partial(target, committed, level, &short.reached, &short.missing))
     }
 
-    /// For a call that changed nothing because an earlier one had: waits until the others have all that it found.
+    /// Polls other replicas until they have the state in `committed`. Used when a request changed nothing
+    /// because an earlier request had already made the change.
     async fn confirm_state(
         &self,
         target: Target,
@@ -67,7 +70,8 @@ impl Coordinator {
         is_confirmed.then_some(()).ok_or_else(partial)
     }
 
-    /// How many of the replicas that answered have what a call found, and how many have not.
+    /// Counts by region the replicas that have the committed state, including this one, and the responding
+    /// replicas that do not.
     fn count_having(&self, held: &[Fetched], committed: &Committed) -> (Counts, Counts) {
         let membership = self.router.membership();
         let (mut having, mut other) = (Counts::new(), Counts::new());
@@ -80,7 +84,8 @@ impl Coordinator {
         (having, other)
     }
 
-    /// The write is made, but fewer have it than its level asks for.
+    /// Builds the error for a write that was applied, but confirmed by fewer replicas than its consistency
+    /// level requires.
     fn partial(
         &self,
         target: Target,
@@ -97,15 +102,15 @@ impl Coordinator {
     }
 }
 
-/// Whether another replica has all that a call found. It may have more: the state there need never become the same
-/// while others go on writing.
+/// Returns whether another replica has all the writes in `committed`. The replica may also have newer writes:
+/// while clients keep writing, the two states might never be equal.
 fn has(held: &Fetched, committed: &Committed) -> bool {
     let covers_it = || !held.held_in_part && covers(&held.vector, &committed.vector);
     held.state.as_ref() == Some(&committed.state) || covers_it()
 }
 
-/// Says in which regions as many confirmed as the level asks for; `own` is the only region
-/// that it asks, if it asks only one.
+/// Builds the error that lists which regions have enough confirmations and which are still pending.
+/// `only_region` is set if the consistency level involves only one region.
 fn unconfirmed(reached: &Counts, missing: &Counts, own: Option<&str>) -> Failure {
     let is_asked = |region: &&String| own.is_none_or(|own| own == region.as_str());
     let has_enough = |region: &&String| !missing.contains_key(*region) && reached[*region] > 0;
@@ -126,7 +131,7 @@ fn unconfirmed(reached: &Counts, missing: &Counts, own: Option<&str>) -> Failure
         .with("missing", by_region(missing))
 }
 
-/// For example `eu=2,us=0`.
+/// Formats per-region counts, for example as `eu=2,us=0`.
 pub(super) fn by_region(counts: &BTreeMap<String, usize>) -> String {
     let pairs: Vec<String> = counts.iter().map(|(region, count)| format!("{region}={count}")).collect();
     pairs.join(",")

@@ -9,22 +9,22 @@ use super::principals::check_device;
 use super::write::{Before, Plan, planned};
 use super::{Attempt, Call, Coordinator, Progress, SessionChanges, Terms, WriteOptions, Written};
 
-/// A session is to be created.
+/// A request to create a session.
 #[derive(Clone, Default)]
 pub struct CreateSession {
-    /// How long after its last use it ends, in milliseconds; 0: as the policy says.
+    /// The idle timeout in milliseconds, or 0 for the policy's default.
     pub idle_timeout_ms: u64,
-    /// How long it may live, in milliseconds; 0: as the policy says.
+    /// The absolute timeout in milliseconds, or 0 for the policy's default.
     pub absolute_timeout_ms: u64,
-    /// Time-outs that the policy does not allow are cut to the nearest that it does.
+    /// Whether to clamp out-of-range timeouts to the nearest allowed value instead of rejecting the request.
     pub clamp_timeouts: bool,
-    /// It has no absolute time-out, unless the policy sets one.
+    /// Whether the session has no absolute timeout. Ignored if the policy sets one.
     pub open_ended: bool,
-    /// What it holds at first.
+    /// The session's initial content.
     pub changes: SessionChanges,
-    /// Its id was drawn at random for this request, so there can be no such session yet.
+    /// Whether the session ID was randomly generated for this request, so that no session can have it yet.
     pub is_new_id: bool,
-    /// How the write is to be made.
+    /// The write's consistency level, durability, idempotency key and causal token.
     pub options: WriteOptions,
 }
 
@@ -81,7 +81,7 @@ impl Coordinator {
     }
 }
 
-/// A duration of 0 stands for the default.
+/// Returns `requested_ms`, or `default_ms` if it is 0.
 fn or_default(asked_ms: u64, default_ms: u64) -> u64 {
     if asked_ms == 0 { default_ms } else { asked_ms }
 }

@@ -1,15 +1,16 @@
-//! How long a call may take.
+//! Request deadlines.
 
 use std::time::Duration;
 
 use sojourn_base::env::Clock;
 use sojourn_config::ApiConfig;
 
-/// The most that is kept of a call's time to tell the caller what was waited for before the
-/// caller gives up: a way to another region and back, and a busy machine at either end.
+/// The maximum part of a request's timeout that is reserved for sending the response, so that the client gets
+/// a specific error before it gives up. It allows for a round trip between regions and for load at either
+/// end.
 const RESERVE_MAX: Duration = Duration::from_millis(100);
 
-/// When a call must be answered, on the monotonic clock.
+/// The time by which a request must complete, on the monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Deadline {
     at: Duration,
@@ -17,7 +18,8 @@ pub struct Deadline {
 }
 
 impl Deadline {
-    /// A deadline from now: what the caller asks for, or the default, cut to the configured most.
+    /// Returns the deadline that is `timeout` from now. Uses the configured default for `None`, and caps the
+    /// timeout at the configured maximum.
     #[must_use]
     pub fn after(timeout: Option<Duration>, config: &ApiConfig, clock: &dyn Clock) -> Self {
         let most = Duration::from_millis(config.call_timeout_max_ms);
@@ -26,13 +28,14 @@ impl Deadline {
         Self { at: clock.monotonic() + timeout, reserve }
     }
 
-    /// The time that is left.
+    /// Returns the time remaining until the deadline.
     #[must_use]
     pub fn left(self, clock: &dyn Clock) -> Duration {
         self.at.saturating_sub(clock.monotonic())
     }
 
-    /// The time that is left for waiting, so that the answer still arrives in time.
+    /// Returns how long the request can still wait and leave time for its response to arrive before the
+    /// deadline.
     #[must_use]
     pub fn left_to_wait(self, clock: &dyn Clock) -> Duration {
         self.left(clock).saturating_sub(self.reserve)

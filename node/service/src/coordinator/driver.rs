@@ -1,4 +1,4 @@
-//! The driver: waits for what an attempt asks for, and attempts again.
+//! The driver, which performs the waits that an attempt returns and then repeats the attempt.
 
 use futures::future::BoxFuture;
 use sojourn_base::status::Failure;
@@ -8,8 +8,8 @@ use tracing::Instrument;
 use super::{Attempt, Coordinator, Deadline, Progress, Stop, Wait};
 
 impl Coordinator {
-    /// Waits for `wait`, and then alternates between `attempt` and its waits until there is a result. This ends because
-    /// each wait records its result in the request's [`Progress`].
+    /// Performs `wait`, and then alternates between `attempt` and the waits that it returns until there is a
+    /// result. The loop terminates because each wait records its result in the request's [`Progress`].
     pub(super) async fn drive<T>(
         &self,
         mut wait: Wait,
@@ -39,7 +39,7 @@ impl Coordinator {
         }
     }
 
-    /// Drives an attempt that only needs records loaded, for a caller without a deadline of its own.
+    /// Drives an attempt that mainly waits for records to load, using the default request deadline.
     pub(super) async fn load<T>(&self, attempt: impl Fn(&Progress) -> Attempt<T>) -> Result<T, Failure> {
         let first = attempt(&Progress::default());
         let wait = match first {
@@ -51,7 +51,8 @@ impl Coordinator {
         Box::pin(self.drive(wait, deadline, |progress| attempt(progress))).await
     }
 
-    /// The box also breaks a recursion: some waits are writes, which the driver runs.
+    /// Performs one of the less frequent waits and stores its result in `progress`. Boxing the future also
+    /// breaks a recursion: some waits are writes, which run in the driver themselves.
     fn wait_boxed<'a>(
         &'a self,
         wait: Wait,
@@ -60,11 +61,13 @@ impl Coordinator {
     ) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             match wait {
-                // `drive` has handled these.
+                // `drive` handles these waits itself.
                 Wait::Admission | Wait::Record(_) | Wait::Sync(_) => {}
                 Wait::Directory(key) => progress.loaded.add(key, self.records.load(key).await),
                 Wait::CausalToken(target, token) => {
                     progress.causal_token.finish(self.wait_for_token(&token, target, deadline).await);
+                    // The request's copies of records may predate the writes that just arrived. The same
+                    // applies to the waits below.
                     progress.loaded.clear();
                 }
                 Wait::Quorum(target, level) => {

@@ -1,4 +1,4 @@
-//! What requests about Redis keys need from the coordinator: policies, principals and other replicas.
+//! The coordinator's support for Redis keys: policies, validity checks, principal session lists and lookups.
 
 use std::sync::Arc;
 
@@ -16,24 +16,26 @@ use super::progress::Loaded;
 use super::validity::Purpose;
 use super::{Attempt, Coordinator, Deadline, Denial, Progress, ReadOptions, Stop, Terms, Wait, WriteOptions};
 
-/// Whether a key exists, by its record, its principal and its policy.
+/// Whether a Redis key exists, according to its record, its principal and its namespace's policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyStatus {
-    /// With the time at which a policy ends it, in milliseconds since the Unix epoch.
+    /// The key exists. `policy_expires_at_ms` is when the policy's timeouts expire it, in milliseconds since
+    /// the Unix epoch.
     Live { policy_ends_ms: Option<u64> },
-    /// There is no record.
+    /// The key has no record.
     Unknown,
-    /// Only fragments have arrived.
+    /// Only part of the key's record has been replicated here.
     Partial,
-    /// Its TTL has run out, or its database was flushed.
+    /// The key's TTL has elapsed, or its database was flushed.
     Expired,
-    /// Its record is a tombstone.
+    /// The key's record is a tombstone.
     Deleted,
-    /// Its principal has logged out, which its record does not show.
+    /// The key's record is still live, but its principal has logged out or a rotation has replaced its
+    /// session ID.
     LoggedOut,
 }
 
-/// The policy of a namespace, as it applies to keys.
+/// A namespace's policy, as it applies to Redis keys.
 #[derive(Clone)]
 pub struct KeyPolicy(Arc<PolicyInForce>);
 
@@ -42,7 +44,7 @@ impl KeyPolicy {
         &self.0.policy
     }
 
-    /// The node's limits, lowered by the policy.
+    /// Returns the node's session limits, as lowered by the policy.
     pub(crate) fn limits(&self) -> &SessionLimits {
         &self.0.limits
     }
@@ -58,7 +60,7 @@ impl KeyPolicy {
 }
 
 impl Coordinator {
-    /// `None` if the policy is not in memory.
+    /// Returns the namespace's policy without waiting, or `None` if it is not in memory.
     pub(crate) fn try_key_policy(&self, namespace: &str) -> Option<KeyPolicy> {
         self.records.policy(namespace, &Loaded::default()).ok().map(KeyPolicy)
     }
@@ -67,7 +69,8 @@ impl Coordinator {
         self.load(|progress| self.records.policy(namespace, &progress.loaded).map(KeyPolicy)).await
     }
 
-    /// A key's status and its principal, from memory. [`Self::judge_key`] does the waiting.
+    /// Returns a key's status and principal without waiting. [`Self::load_key_status`] is the variant that
+    /// waits.
     #[inline(always)]
     pub(crate) fn try_judge_key<'r>(
         &self,
@@ -79,6 +82,7 @@ impl Coordinator {
         self.key_status(key, view, policy, now_ms, &Loaded::default())
     }
 
+    /// Returns a key's status, loading its principal's records if necessary.
     pub(crate) async fn judge_key(
         &self,
         key: Key,
@@ -87,6 +91,7 @@ impl Coordinator {
         now_ms: u64,
     ) -> Result<KeyStatus, Failure> {
         let attempt = |progress: &Progress| {
+            // The only denial that the driver can record here is an eviction, which logs the key out.
             if progress.denial.is_some() {
                 return Ok(KeyStatus::LoggedOut);
             }
@@ -96,7 +101,8 @@ impl Coordinator {
         self.load(attempt).await
     }
 
-    /// What the session's validity means for a key.
+    /// Checks the validity of a key's session, and returns the resulting status and the principal (empty if
+    /// there is none).
     #[inline(always)]
     fn key_status<'r>(
         &self,
@@ -106,7 +112,7 @@ impl Coordinator {
         now_ms: u64,
         loaded: &Loaded,
     ) -> Attempt<(KeyStatus, &'r str)> {
-        // A key's name is its session's first ID.
+        // A key's name maps to its session's original ID.
         let purpose = Purpose::Read(SecretHash::FIRST);
         let status = match self.check_validity(view, key, purpose, policy.settings(), now_ms, loaded)? {
             Ok(valid) => {
@@ -116,7 +122,8 @@ impl Coordinator {
             Err(Denial::Partial) => KeyStatus::Partial,
             Err(Denial::Expired | Denial::NamespaceEnded) => KeyStatus::Expired,
             Err(Denial::Revoked(_)) => KeyStatus::Deleted,
-            // A gRPC client may have rotated the ID, so that this name no longer opens the session.
+            // A gRPC client may have rotated the session ID, so that the key's name no longer gives access to
+            // the session.
             Err(Denial::ReplacedId { .. } | Denial::UnknownId | Denial::PrincipalEnded(_)) => {
                 KeyStatus::LoggedOut
             }
@@ -125,7 +132,8 @@ impl Coordinator {
         Ok((status, ""))
     }
 
-    /// This replica's record of a key; empty if there is none. A partial record is completed if another replica can.
+    /// Returns this replica's record of a key, or empty bytes if there is none. First tries to complete a
+    /// partial record from other replicas.
     pub(crate) async fn key_record(&self, key: Key, deadline: Deadline) -> Result<Bytes, Failure> {
         let target = self.by_key(key);
         let attempt = |progress: &mut Progress| {
@@ -142,8 +150,9 @@ impl Coordinator {
         self.drive(Wait::Admission, deadline, attempt).await
     }
 
-    /// Merges what other replicas have of a key: as many as the policy's read level demands, and all that can be reached if
-    /// `asks_if_unknown` and there is no record here. Concurrent questions to one replica share a message.
+    /// Merges a key's state from as many other replicas as the policy's read consistency requires. If
+    /// `look_up_if_unknown` is set and there is still no local record, queries all reachable replicas.
+    /// Concurrent queries to the same replica share one message.
     pub(crate) async fn look_up_key(
         &self,
         key: Key,
@@ -162,7 +171,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Lists a key under the principal that it is about to get, and notes that principal's logouts in the login.
+    /// Adds a key to the session list of the principal in `auth`, and records the principal's known global
+    /// logouts in `auth`.
     pub(crate) async fn log_in_key(
         &self,
         namespace: &str,
@@ -176,14 +186,15 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Removes a key from the list of the principal that it had.
+    /// Removes a key from the session list of the principal in `auth`.
     pub(crate) async fn log_out_key(&self, namespace: &str, key: Key, auth: &AuthBlock, deadline: Deadline) {
         if !auth.principal.is_empty() {
             self.unlist(&Listing::new(namespace, &auth.principal, key), deadline).await;
         }
     }
 
-    /// Carries a key over into its principal's list of the current period, unless it was used in this period.
+    /// Copies a key's list entry into its principal's record for the current period, unless the key was
+    /// already used in this period.
     pub(crate) async fn keep_key_listed(
         &self,
         key: Key,
@@ -197,7 +208,7 @@ impl Coordinator {
         self.list_again(&Listing::new(view.namespace(), principal, key), deadline).await
     }
 
-    /// Creates a permanent record without content in the global partition.
+    /// Creates a permanent, empty record in the global partition.
     pub(crate) async fn put_marker(
         &self,
         key: Key,

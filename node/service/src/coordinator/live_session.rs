@@ -1,4 +1,4 @@
-//! A live session as its callers see it.
+//! The representations of a valid session that reads and writes return.
 
 use std::fmt;
 
@@ -7,47 +7,49 @@ use sojourn_model::session::{AuthBlock, AuthView, DecodeError, SecretHash, Sessi
 
 use super::RegionStaleness;
 
-/// A live session with every conflict resolved.
+/// A snapshot of a valid session, with all conflicts resolved. All timestamps are in milliseconds since the
+/// Unix epoch.
 #[derive(Clone, PartialEq)]
 pub struct LiveSession {
-    /// The namespace.
+    /// The namespace that the session belongs to.
     pub namespace: String,
-    /// When it was created, in milliseconds since the Unix epoch, as all times here.
+    /// When the session was created, in milliseconds since the Unix epoch.
     pub created_at_ms: u64,
-    /// When it ends whatever happens.
+    /// When the session expires regardless of use.
     pub absolute_deadline_ms: u64,
-    /// How long after its last use it ends.
+    /// How long the session stays valid after its last touch, in milliseconds.
     pub idle_timeout_ms: u64,
-    /// Its last known use.
+    /// When the session was last touched, as far as this replica knows.
     pub last_seen_ms: u64,
-    /// When it ends if it is not used again, by its own time-outs and by its namespace's policy.
+    /// When the session expires unless it is touched again, according to its own timeouts and its namespace's
+    /// policy.
     pub expires_at_ms: u64,
-    /// When its id was last rotated; 0: never.
+    /// When the session ID was last rotated, or 0 if it never was.
     pub rotated_at_ms: u64,
-    /// The hash of its current ID; `None` in the response to a forwarded request.
+    /// The hash of the current session ID. `None` in the response to a forwarded request.
     pub id: Option<SecretHash>,
-    /// The login that holds.
+    /// The session's current login, if any.
     pub auth: Option<AuthBlock>,
-    /// Attributes that have a value, names ascending.
+    /// The attributes that have a value, sorted by name.
     pub attributes: Vec<(String, Value)>,
-    /// Counters, names ascending.
+    /// The counters, sorted by name.
     pub counters: Vec<(String, i64)>,
-    /// Sets with their members, both ascending.
+    /// The sets, sorted by name, each with its members in ascending order.
     pub sets: Vec<(String, Vec<Bytes>)>,
 }
 
 impl fmt::Debug for LiveSession {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // What users have stored must reach no log.
+        // Session content must never appear in logs.
         f.debug_struct("LiveSession").field("created_at_ms", &self.created_at_ms).finish_non_exhaustive()
     }
 }
 
 impl LiveSession {
-    /// Reads a session's record.
+    /// Decodes a session from its record.
     ///
     /// # Errors
-    /// If the record is malformed.
+    /// The record is malformed.
     pub fn read(mut view: SessionView<'_>) -> Result<Self, DecodeError> {
         let auth = view.take_login()?;
         Self::with_login(view, auth, &[])
@@ -79,43 +81,43 @@ impl LiveSession {
         Ok(session)
     }
 
-    /// Whose session it is; none if nobody has logged in.
+    /// Returns the session's principal, or `None` if no one is logged in.
     #[must_use]
     pub fn principal(&self) -> Option<&str> {
         self.auth.as_ref().map(|auth| &*auth.principal).filter(|principal| !principal.is_empty())
     }
 }
 
-/// A session that is live by its record, which is still to be read.
+/// A borrowed view of a valid session's record, whose content has not been decoded yet.
 pub struct LiveRecord<'r> {
-    /// Without the login.
+    /// The record, from which the login has been moved to `auth`.
     pub view: SessionView<'r>,
-    /// The login that holds.
+    /// The session's current login, if any.
     pub auth: Option<AuthView<'r>>,
-    /// As [`LiveSession::expires_at_ms`].
+    /// When the session expires unless it is touched again, in milliseconds since the Unix epoch.
     pub expires_at_ms: u64,
-    /// The id that was shown has been replaced, and is accepted only for a while.
+    /// Whether the presented ID has been replaced and is accepted only during its grace period.
     pub id_replaced: bool,
-    /// The time by which it is live, in milliseconds since the Unix epoch.
+    /// When the session's validity was checked, in milliseconds since the Unix epoch.
     pub now_ms: u64,
-    /// As [`ReadOptions::attributes`](super::ReadOptions::attributes).
+    /// The names of the attributes to return. If empty, the whole content is returned.
     pub attributes: &'r [String],
-    /// As [`ReadAnswer::staleness`](super::ReadAnswer::staleness).
+    /// This node's revocation lag for each region, if the request asked for it.
     pub staleness: Vec<RegionStaleness>,
 }
 
 impl<'r> LiveRecord<'r> {
-    /// Only these attributes are asked for, or without any name the whole content.
+    /// Restricts the response to these attributes. An empty list selects the whole content.
     pub(super) fn only(self, attributes: &'r [String]) -> Self {
         Self { attributes, ..self }
     }
 
-    /// When the session got the id that it has; 0: it is its first one.
+    /// Returns when the session ID was last rotated, or 0 if it never was.
     pub fn rotated_at_ms(&self) -> u64 {
         rotated_at_ms(&self.view)
     }
 
-    /// The session as a whole.
+    /// Decodes the record into an owned `LiveSession`.
     pub fn session(self) -> Result<LiveSession, DecodeError> {
         let expires_at_ms = self.expires_at_ms;
         Ok(LiveSession { expires_at_ms, ..LiveSession::with_login(self.view, self.auth, self.attributes)? })

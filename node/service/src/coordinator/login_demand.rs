@@ -1,4 +1,6 @@
-//! PURE. What a read demands of the login of its session.
+//! Checks a session's login against the assurance level and maximum age that a read requires.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::AuthView;
@@ -6,10 +8,11 @@ use sojourn_model::session::AuthView;
 use super::ReadOptions;
 
 impl ReadOptions {
-    /// Whether somebody has logged in as strongly, and as lately, as the read demands.
+    /// Checks that the login meets the read's minimum assurance level and maximum age.
     ///
     /// # Errors
-    /// Says what is missing: a login, its level, or its age.
+    /// The session has no login, its level is too low, or the login is too old. The error's `missing` entry
+    /// says which.
     pub(super) fn check_login(&self, auth: Option<&AuthView<'_>>, now_ms: u64) -> Result<(), Failure> {
         if self.login_level_min == 0 && self.login_age_ms_max.is_none() {
             return Ok(());

@@ -1,4 +1,4 @@
-//! Before a caller is told that there is no such session the other replicas are asked.
+//! Queries the other replicas before a session is reported as unknown or expired.
 
 use std::time::Duration;
 
@@ -11,11 +11,11 @@ use sojourn_storage::engine::EngineError;
 use super::{CausalToken, Coordinator, Deadline, Target};
 
 impl Coordinator {
-    /// For a session that this replica denies. If it may live at another replica, all are asked and their
-    /// states merged; the caller then judges the session anew.
+    /// Queries all other replicas and merges their states, if a session that is denied here might be valid
+    /// elsewhere. On success, the caller must check the session again.
     ///
     /// # Errors
-    /// No replica knows more, or it cannot be told now whether one does.
+    /// No replica has a valid session, or the lookup could not be completed.
     pub(super) async fn look_elsewhere(
         &self,
         target: Target,
@@ -25,14 +25,18 @@ impl Coordinator {
         if self.doubt(target).await.is_none() {
             return Ok(());
         }
-        // A node that takes no writes cannot take over what others have: another one is to be called.
+        // A node that cannot write also cannot merge the other replicas' states, so the client must try
+        // another node.
         self.engine.health()?;
         let wait = deadline.left_to_wait(&*self.env.clock);
         let asked = self.lookups.ask((target.key, target.shown), wait, || self.doubt(target)).await;
         if asked.is_err() {
-            // Its disk may have failed meanwhile: then the others have answered, and nothing could be taken over.
+            // If the disk failed during the lookup, the responses could not be merged. Report that instead of
+            // a missing session.
             self.engine.health()?;
         }
+        // Unreachable regions normally make the result uncertain. But if this replica has every write that
+        // the client's token covers, the session is not merely late to replicate.
         match asked {
             Err(Unknown::Unasked(regions)) if self.is_over_by(target, causal_token).await => {
                 Err(Failure::not_found().with(UNASKED_REGIONS, regions.join(",")))
@@ -41,8 +45,9 @@ impl Coordinator {
         }
     }
 
-    /// Whether another replica may know better than this one that there is no such session. What cannot be read
-    /// or judged is no denial: the call says what is wrong.
+    /// Returns `Some` if this replica's denial may be based on stale state, so that a lookup could change it.
+    /// Returns `None` if the record or the policy cannot be read, because the request then reports that error
+    /// itself.
     async fn doubt(&self, target: Target) -> Option<Doubt> {
         let now_ms = self.engine.trusted_wall_ms().ok()?;
         let Some(record) = self.engine.read(target.key).await.ok()? else { return Some(Doubt::default()) };
@@ -52,8 +57,8 @@ impl Coordinator {
         doubt(Some(&view), &target.shown, now_ms, tightened_ms)
     }
 
-    /// Fetches the rest of a record of which this replica has only a part. If nobody has it the record stays
-    /// incomplete, and the call tells that.
+    /// Fetches the rest of a partial record from other replicas. If no replica has it, the record stays
+    /// partial and the request fails with that error.
     pub(super) async fn complete(&self, target: Target, deadline: Deadline) {
         let wait = deadline.left_to_wait(&*self.env.clock);
         self.lookups.complete((target.key, target.shown), wait, || self.is_partial(target)).await;
@@ -68,8 +73,8 @@ impl Coordinator {
         }
     }
 
-    /// Whether the session was held here once and is over by all that the caller has seen of it: the
-    /// token of one of its answers names no write that has not come.
+    /// Returns whether the causal token is a non-empty token for the session's partition, and this replica
+    /// has all the writes that it covers.
     async fn is_over_by(&self, target: Target, causal_token: &[u8]) -> bool {
         let Ok(CausalToken { partition, vector }) = CausalToken::decode(causal_token) else { return false };
         partition == target.partition

@@ -1,9 +1,10 @@
-//! Carries out one call at this node, whichever protocol it came by.
+//! Runs requests on the sessions that this node stores, independently of the client's protocol.
 //!
-//! The request service finds the node that stores the session. There the coordinator checks that the session may be
-//! used, changes it in the engine, and waits for as many other replicas as the consistency level requires. Each
-//! operation is written once, as a synchronous [`Attempt`]; one driver waits for whatever an attempt asks for. Other
-//! replicas are reached only through [`Replicas`], so the simulator runs all of this as shipped.
+//! The request service finds the node that stores the session. On that node, the coordinator checks that the
+//! session is valid, changes it in the engine, and waits for as many other replicas as the consistency level
+//! requires. Each operation is implemented once, as a synchronous [`Attempt`], and a single driver does all
+//! the waiting. Other replicas are reached only through [`Replicas`], so the simulator runs the production
+//! code.
 
 mod admission;
 mod attempt;
@@ -75,37 +76,38 @@ pub use write::Written;
 
 use self::principals::Records;
 
-/// What a coordinator is built on.
+/// The dependencies and settings from which a `Coordinator` is built.
 pub struct CoordinatorParts {
-    /// This node's sessions.
+    /// The storage engine that stores this node's sessions.
     pub engine: Arc<Engine>,
-    /// The other replicas.
+    /// The interface to the other replicas.
     pub replicas: Arc<dyn Replicas>,
-    /// Asks other replicas about sessions that are not known here.
+    /// Queries other replicas for sessions that this node does not have.
     pub lookups: Arc<Lookups>,
-    /// Which nodes there are, and what they hold.
+    /// A live view of the cluster's members and partition layout.
     pub membership: MembershipWatch,
-    /// This node.
+    /// This node's replica ID.
     pub replica: ReplicaId,
-    /// This node's region.
+    /// The name of this node's region.
     pub region: String,
-    /// Clock, randomness and tasks.
+    /// The clock, random number generator and task spawner.
     pub env: Environment,
-    /// Limits of calls.
+    /// The API settings, such as request timeouts and the in-flight limit.
     pub config: ApiConfig,
-    /// What sessions may hold where no policy says otherwise.
+    /// The session limits that apply unless a namespace's policy overrides them.
     pub limits: SessionLimits,
-    /// Where calls are counted.
+    /// The counters behind the request metrics.
     pub counters: Arc<Counters>,
-    /// Whether calls are taken.
+    /// Reports whether this node is ready to serve requests.
     pub readiness: Arc<Readiness>,
-    /// The secret of [`Key::global`].
+    /// The secret from which [`Key::global`] derives the keys of principal and policy records.
     pub key_secret: [u8; 32],
-    /// Cancelled when the node closes: calls that wait for other replicas are answered with what there is.
+    /// Canceled when the node shuts down. Requests that are waiting for other replicas then stop waiting and
+    /// respond.
     pub closing: CancellationToken,
 }
 
-/// Carries out calls at this node.
+/// Runs session operations on this node's replicas, and waits for the required durability and consistency.
 pub struct Coordinator {
     pub engine: Arc<Engine>,
     replicas: Arc<dyn Replicas>,
@@ -117,25 +119,26 @@ pub struct Coordinator {
     pub decode_limits: DecodeLimits,
     pub counters: Arc<Counters>,
     pub readiness: Arc<Readiness>,
+    /// One permit per in-flight request, up to `api.calls_max`.
     slots: Semaphore,
     pub partition_count: u32,
     records: Records,
     closing: CancellationToken,
 }
 
-/// The session that a call is about.
+/// The session that a request addresses, and the ID that the client presented for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// The session.
+    /// The session key.
     pub key: Key,
-    /// The partition that it is in.
+    /// The partition that contains the session.
     pub partition: Partition,
-    /// Which of its ids the call shows.
+    /// The hash that identifies which of the session's IDs the client presented.
     pub shown: SecretHash,
 }
 
 impl Coordinator {
-    /// Ties the parts together.
+    /// Creates a coordinator from its dependencies.
     #[must_use]
     pub fn new(parts: CoordinatorParts) -> Self {
         let partition_count = parts.membership.borrow().layout.partition_count;
@@ -162,18 +165,18 @@ impl Coordinator {
         }
     }
 
-    /// Where the replicas are that serve a partition.
+    /// Returns whether this node serves `partition`, or else which nodes do.
     #[must_use]
     pub fn place(&self, partition: Partition) -> Place {
         self.router.place(partition)
     }
 
-    /// The partition of principals and policies, which every node holds.
+    /// Returns the global partition, which contains principals and policies and is stored on every node.
     fn global(&self) -> Partition {
         Partition::global(self.partition_count)
     }
 
-    /// A session by its key, where the caller shows no id.
+    /// Returns the target for a session key, for requests that present no session ID.
     pub(crate) fn by_key(&self, key: Key) -> Target {
         Target { key, partition: self.engine.partition(&key), shown: SecretHash::FIRST }
     }

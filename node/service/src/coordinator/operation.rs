@@ -10,68 +10,70 @@ use super::{
     Written,
 };
 
-/// What a request does with a session.
+/// An operation on one session.
 #[derive(Clone)]
 pub enum Operation {
-    /// Reads it.
+    /// Reads the session.
     Read(ReadOptions),
-    /// Creates it, and logs its principal in if it has one.
+    /// Creates the session, and logs in its principal if it has one.
     Create(CreateSession),
-    /// Changes its content.
+    /// Changes the session's content.
     Update(UpdateSession),
-    /// Records a use, which moves its idle deadline.
+    /// Marks the session as in use, which extends its idle deadline.
     Touch(TouchSession),
-    /// Replaces its ID.
+    /// Replaces the session's ID.
     Rotate(RotateSession),
-    /// Ends it permanently.
+    /// Revokes the session permanently.
     Revoke(RevokeSession),
-    /// Reports which regions have applied its revocation.
+    /// Reports which regions have applied the session's revocation.
     Receipt(ReceiptQuery),
 }
 
-/// The result of each [`Operation`]. `R` is the form that the caller gave to a read.
+/// The result of an [`Operation`]. `R` is the type into which the caller encodes a read.
 pub enum Outcome<R = ReadAnswer> {
-    /// Of [`Operation::Read`].
+    /// The session that a read found.
     Read(R),
-    /// Of [`Operation::Create`].
+    /// The result of creating a session.
     Created(Written),
-    /// Of [`Operation::Update`].
+    /// The result of updating a session.
     Updated(Written),
-    /// Of [`Operation::Touch`].
+    /// The result of touching a session.
     Touched(Written),
-    /// Of [`Operation::Rotate`].
+    /// The result of rotating a session's ID.
     Rotated(Written),
-    /// Of [`Operation::Revoke`].
+    /// The result of revoking a session.
     Revoked(Revoked),
-    /// Of [`Operation::Receipt`].
+    /// The receipt for an earlier revocation.
     Receipt(Receipt),
 }
 
-/// An operation on a session in a partition that this node serves.
+/// The namespace, target session and operation of a request that this node serves locally.
 #[derive(Clone, Copy)]
 pub struct Call<'a> {
     /// The session's namespace.
     pub namespace: &'a str,
     /// The session, and the ID that the client presents.
     pub target: Target,
-    /// What to do.
+    /// The operation to run on the session.
     pub operation: &'a Operation,
 }
 
 impl Coordinator {
-    /// Completes a call from memory, or returns what it must wait for. A call that must wait has changed nothing.
+    /// Completes a request from memory, or returns what it must wait for. A request that must wait has
+    /// changed nothing.
     ///
-    /// `show` receives the record and the causal token of a read, so a front end can encode them without a copy.
+    /// For a read, `encode_read` receives the record and the causal token, so that a front end can encode
+    /// them without a copy.
     ///
     /// # Errors
-    /// The call has failed, or [`Self::resume`] must continue it.
+    /// The request failed, or [`Self::resume`] must continue it.
     pub fn attempt<R>(
         &self,
         call: Call<'_>,
         show: impl FnOnce(LiveRecord<'_>, &[u8]) -> Result<R, DecodeError>,
     ) -> Attempt<Outcome<R>> {
-        // A node that stops becomes unready and then waits for all slots. So a write takes its slot before it checks
-        // readiness, and none is accepted after the last one has been saved.
+        // Shutdown marks the node as not ready and then waits for all slots. A write therefore takes its slot
+        // before it checks readiness, so that no write is accepted after the final flush to disk.
         let _slot = match call.operation {
             Operation::Read(options) if !options.touch => None,
             _ => Some(self.slots.try_acquire().map_err(|_| Stop::Wait(Wait::Admission))?),
@@ -82,17 +84,18 @@ impl Coordinator {
         self.advance(call, &mut None, &mut Progress::default(), show)
     }
 
-    /// Continues a call after the wait that its attempt returned. The caller has passed [`Self::admitted`], and starts a
-    /// call that it has not attempted with [`Wait::Admission`].
+    /// Continues a request after its attempt returned `wait`. Must be called inside [`Self::run_admitted`].
+    /// For a request that has not been attempted yet, pass [`Wait::Admission`].
     ///
     /// # Errors
-    /// No valid session has the ID, the request is invalid, or it cannot be completed as it specifies.
+    /// No valid session has the ID, the request is invalid, or the requested consistency or durability cannot
+    /// be reached.
     pub async fn resume(&self, call: Call<'_>, wait: Wait, deadline: Deadline) -> Result<Outcome, Failure> {
         let mut plan = None;
         self.drive(wait, deadline, |progress| self.advance(call, &mut plan, progress, ReadAnswer::of)).await
     }
 
-    /// Takes a call as far as it gets without waiting. Every attempt of every call runs this.
+    /// Runs a request as far as possible without waiting. Both first and repeated attempts use this function.
     fn advance<'a, R>(
         &self,
         call: Call<'a>,

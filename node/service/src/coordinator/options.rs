@@ -1,4 +1,4 @@
-//! How a call is to be made. What the caller leaves open follows the policy of the namespace.
+//! Per-request read and write options. The namespace's policy supplies the defaults.
 
 use bytes::Bytes;
 use sojourn_base::status::Failure;
@@ -8,42 +8,44 @@ use sojourn_storage::engine::Durability;
 
 use super::Coordinator;
 
-/// How a read is to be made.
+/// The options of a read request.
 #[derive(Clone, Default)]
 pub struct ReadOptions {
-    /// How many replicas take part; none: as the policy says.
+    /// The consistency level, or `None` for the policy's default.
     pub consistency: Option<Consistency>,
-    /// The answer must reflect what this token names; empty: nothing.
+    /// A token for the writes that the response must reflect. Empty if there is no such requirement.
     pub causal_token: Bytes,
-    /// Fails if revocations of some region may be missing that are older than this.
+    /// The maximum revocation lag, in milliseconds. The read fails if this node is further behind on any
+    /// region.
     pub revocations_staleness_ms_max: Option<u64>,
-    /// The answer tells how old the revocations are that it goes by.
+    /// Whether the response includes this node's revocation lag for each region.
     pub report_revocations_staleness: bool,
-    /// The answer has these attributes alone; none: the whole content.
+    /// The names of the attributes to return. If empty, the whole content is returned.
     pub attributes: Vec<String>,
-    /// Fails unless somebody has logged in at this level or above; 0: whoever it is.
+    /// The minimum assurance level of the session's login, or 0 for no requirement.
     pub login_level_min: u32,
-    /// Fails if the login is older, in milliseconds.
+    /// The maximum age of the session's login, in milliseconds.
     pub login_age_ms_max: Option<u64>,
-    /// Extend the idle timeout before the read.
+    /// Whether to extend the session's idle deadline before the read.
     pub touch: bool,
 }
 
-/// How a write is to be made and kept.
+/// The options of a write request.
 #[derive(Clone, Default)]
 pub struct WriteOptions {
-    /// How many replicas must have the write before the answer; none: as the policy says.
+    /// The consistency level to reach before responding, or `None` for the policy's default.
     pub consistency: Option<Consistency>,
-    /// When it counts as kept on this node's disk; none: as the policy says.
+    /// Whether to sync the write to the local disk before responding, or `None` for the policy's default.
     pub durability: Option<Durability>,
-    /// Makes a retry harmless; empty: none.
+    /// A client-chosen value that ensures that a retried write is applied only once. Empty if unset.
     pub idempotency_key: Bytes,
-    /// The write must come after all that this token names; empty: nothing.
+    /// A token for the writes that this write must be ordered after. Empty if there is no such requirement.
     pub causal_token: Bytes,
 }
 
 impl Coordinator {
-    /// A write's options, with the policy's levels where they name none.
+    /// Fills in an unset consistency level or durability from the namespace's policy, loading the policy only
+    /// if necessary.
     pub(super) async fn write_options(
         &self,
         namespace: &str,
@@ -63,7 +65,7 @@ impl ReadOptions {
 }
 
 impl WriteOptions {
-    /// Whether the client leaves a level to the policy.
+    /// Returns whether the consistency level or the durability is unset and must come from the policy.
     pub(super) fn needs_policy(&self) -> bool {
         self.consistency.is_none() || self.durability.is_none()
     }
@@ -75,7 +77,8 @@ impl WriteOptions {
     }
 }
 
-/// A consistency level by its number in the interface and in stored policies; none for 0 and unknown numbers.
+/// Converts the number that the gRPC API and stored policies use into a consistency level. Returns `None` for
+/// 0 and for unknown numbers.
 #[must_use]
 pub fn consistency(number: u64) -> Option<Consistency> {
     match number {
@@ -87,7 +90,8 @@ pub fn consistency(number: u64) -> Option<Consistency> {
     }
 }
 
-/// A durability by its number in the interface and in stored policies; none for 0 and unknown numbers.
+/// Converts the number that the gRPC API and stored policies use into a durability. Returns `None` for 0 and
+/// for unknown numbers.
 #[must_use]
 pub fn durability(number: u64) -> Option<Durability> {
     match number {

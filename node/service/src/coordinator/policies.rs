@@ -1,4 +1,4 @@
-//! The policies of namespaces.
+//! Reads, sets and lists namespace policies, and implements namespace logout.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,26 +10,27 @@ use sojourn_model::session::{Key, SessionLimits, SessionView};
 
 use super::{Coordinator, Deadline, Receipt, ReceiptWait, Terms, WriteOptions, check_namespace};
 
-/// Records looked at for a page: principals are among them.
+/// The maximum number of records examined for one page of policies. The global partition also contains
+/// principals, which count toward this limit.
 const RECORDS_MAX: usize = 4_096;
 
-/// Records read at a time.
+/// The number of records read from the engine at a time.
 const SCAN_RECORDS: usize = 256;
 
-/// Some namespaces that have a policy.
+/// One page of the list of namespace policies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyPage {
-    /// Each with its policy.
+    /// The namespaces on this page, each with its policy.
     pub policies: Vec<(String, Arc<Policy>)>,
-    /// Where the next page begins; none: this is the last one.
+    /// The cursor for the next page, or `None` if this is the last page.
     pub next: Option<Key>,
 }
 
 impl Coordinator {
-    /// A namespace's policy; one that sets nothing if there is none.
+    /// Returns a namespace's policy, or an empty policy if none is set.
     ///
     /// # Errors
-    /// The name is not allowed, or the policy cannot be read now.
+    /// The namespace name is invalid, or the policy cannot be read.
     pub async fn policy(&self, namespace: &str) -> Result<Arc<Policy>, Failure> {
         check_namespace(namespace)?;
         self.load_policy(namespace).await
@@ -39,7 +40,7 @@ impl Coordinator {
         self.load(|progress| Ok(self.records.policy(namespace, &progress.loaded)?.policy.clone())).await
     }
 
-    /// Sets a namespace's policy, and gives it as it is then.
+    /// Sets a namespace's policy, and returns the policy that is in effect after the write.
     ///
     /// # Errors
     /// A setting is out of range, or the write failed.
@@ -61,7 +62,8 @@ impl Coordinator {
         self.load_policy(namespace).await
     }
 
-    /// Ends all sessions of a namespace for ever, and returns once a new one goes on.
+    /// Permanently revokes all sessions in a namespace. Returns only once newly created sessions are no
+    /// longer affected.
     ///
     /// # Errors
     /// The write failed.
@@ -74,10 +76,12 @@ impl Coordinator {
     ) -> Result<Receipt, Failure> {
         check_namespace(namespace)?;
         let awaited = self.awaited(wait, self.global())?;
-        // Another region's clock may be ahead: what it has just made is to end, too.
+        // Another region's clock may be ahead. Add the maximum clock offset to cover the sessions that it has
+        // just created.
         let now_ms = self.engine.trusted_wall_ms()?;
         let before_ms = now_ms.saturating_add(self.engine.config().clock_offset_max_ms);
-        // A write with an earlier time may come later, from a node whose clock is behind.
+        // Never move the cutoff back: an earlier logout may have come from a node whose clock is ahead of
+        // this one.
         let before_ms = before_ms.max(self.load_policy(namespace).await?.ended_before_ms);
         let create = Create {
             changes: Policy::end_sessions(before_ms),
@@ -87,17 +91,19 @@ impl Coordinator {
         let terms = Terms { options, receipt: true, ..Terms::default() };
         let committed = self.put(self.records.policy_key(namespace), create, terms, deadline).await?;
         let receipt = self.receipt_of(self.global(), &committed.applied(), &awaited, deadline).await;
+        // The cutoff is in the future. Wait until it has passed, or a session created right after this
+        // response would be revoked too.
         while let Some(left_ms) = before_ms.checked_sub(self.env.clock.wall_ms()).filter(|left| *left > 0) {
             tokio::time::sleep(Duration::from_millis(left_ms)).await;
         }
         Ok(receipt)
     }
 
-    /// Namespaces that have a policy, `after` the place where the last page ended. A page may have fewer than
-    /// `items_max`, and others may follow all the same.
+    /// Lists the namespaces that have a policy, starting after the cursor `after`. A page can have fewer than
+    /// `items_max` entries even if more pages follow.
     ///
     /// # Errors
-    /// The policies cannot be read now.
+    /// The policies cannot be read.
     pub async fn list_policies(&self, after: Option<Key>, items_max: usize) -> Result<PolicyPage, Failure> {
         let mut page = PolicyPage { next: after, ..PolicyPage::default() };
         let mut looked_at = 0;
@@ -108,11 +114,12 @@ impl Coordinator {
             for (key, state) in records {
                 page.next = Some(key);
                 let namespace = SessionView::open(&state, &self.decode_limits)?.namespace().to_owned();
+                // Skip the other records of the global partition, such as principals.
                 if self.records.policy_key(&namespace) != key {
                     continue;
                 }
                 let policy = self.load_policy(&namespace).await?;
-                // It may have none, and its sessions have been ended.
+                // A namespace logout creates this record even if the namespace has no policy.
                 if policy.version == 0 {
                     continue;
                 }

@@ -1,7 +1,7 @@
-//! What the finished waits of one request have produced.
+//! The results of the waits that a request has completed.
 //!
-//! An attempt is straight-line code that runs again after each wait. It finds the result of that wait here, and so
-//! gets one step further each time.
+//! An attempt is straight-line code that runs again after each wait. It finds the result of that wait here,
+//! and so gets one step further each time.
 
 use bytes::Bytes;
 use sojourn_base::status::Failure;
@@ -11,10 +11,11 @@ use sojourn_storage::engine::{Committed, Engine, Record};
 use super::staleness::Freshness;
 use super::{Attempt, Receipt, Stop, Wait};
 
-/// The state of a request between its attempts. The default, for a first attempt, allocates nothing.
+/// The state of a request between its attempts. The default value, used for a first attempt, does not
+/// allocate.
 #[derive(Default)]
 pub struct Progress {
-    /// The request has an in-flight slot and a deadline.
+    /// Whether the request has an in-flight slot and a deadline.
     pub(super) is_admitted: bool,
     pub(super) loaded: Loaded,
     pub(super) causal_token: Step,
@@ -22,9 +23,10 @@ pub struct Progress {
     pub(super) quorum: Step,
     pub(super) lookup: Step,
     pub(super) rest_of_record: Step,
-    /// A denial whose side effect has been written. It is final, whatever that write has changed.
+    /// The error of a denial whose side effect has been written. Later attempts return it, even if that write
+    /// changed the session's state.
     pub(super) denial: Option<Failure>,
-    /// The principal's logouts that the login has seen.
+    /// The principal's global logouts that were known when the login was added to the session list.
     pub(super) login: Step<VersionVector>,
     pub(super) relisting: Step,
     pub(super) unlisting: Step,
@@ -37,12 +39,13 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// Returns `Wait::Admission` unless the request has already been admitted.
     pub(super) fn require_admission(&self) -> Attempt<()> {
         if self.is_admitted { Ok(()) } else { Err(Stop::Wait(Wait::Admission)) }
     }
 }
 
-/// The result of a wait that a request makes at most once.
+/// The result of a wait that a request performs at most once. Empty until the wait has finished.
 pub(super) struct Step<T = ()>(Option<Result<T, Failure>>);
 
 impl<T> Default for Step<T> {
@@ -60,7 +63,7 @@ impl<T> Step<T> {
         self.0 = Some(result);
     }
 
-    /// The step's result, or the wait that produces it.
+    /// Returns the stored result, or the wait that produces it if there is no result yet.
     pub(super) fn or_wait(&self, wait: impl FnOnce() -> Wait) -> Attempt<&T> {
         match &self.0 {
             Some(Ok(value)) => Ok(value),
@@ -70,9 +73,11 @@ impl<T> Step<T> {
     }
 }
 
-/// Records that a request has read from disk: at most its session, its policy and its principal's three periods.
+/// The records that a request has read from disk: at most its session, its policy and three records of its
+/// principal.
 ///
-/// The cache may evict a record before the next attempt. The request then uses its own copy, so it cannot load forever.
+/// The cache may evict a record before the next attempt. The request then uses its own copy instead of
+/// reloading the record indefinitely.
 #[derive(Default)]
 pub(super) struct Loaded(Vec<(Key, Result<Option<Record>, Failure>)>);
 
@@ -81,17 +86,19 @@ impl Loaded {
         self.0.push((key, read));
     }
 
-    /// Drops the copies after a wait for writes that they may lack.
+    /// Drops all copies. Called after a wait that may have brought in newer writes.
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }
 
-    /// A session's record with its version vector.
+    /// Returns a session's record and version vector from the engine's cache or from this request's copy, or
+    /// else a wait to load it.
     pub(super) fn record(&self, engine: &Engine, key: Key) -> Attempt<Option<Record>> {
         engine.try_read(key).map_or_else(|| self.copy(key, Wait::Record), Ok)
     }
 
-    /// A session's encoded state.
+    /// Returns a session's encoded state from the engine's cache or from this request's copy, or else a wait
+    /// to load it.
     pub(super) fn state(&self, engine: &Engine, key: Key) -> Attempt<Option<Bytes>> {
         engine.try_state(key).map_or_else(|| self.copy_of_state(key, Wait::Record), Ok)
     }
@@ -100,6 +107,8 @@ impl Loaded {
         Ok(self.copy(key, load)?.map(|record| record.state))
     }
 
+    /// Returns this request's copy of a record, or the wait from `make_wait` if the record has not been
+    /// loaded.
     fn copy(&self, key: Key, load: fn(Key) -> Wait) -> Attempt<Option<Record>> {
         match self.0.iter().find(|(loaded, _)| *loaded == key) {
             Some((_, read)) => Ok(read.clone()?),

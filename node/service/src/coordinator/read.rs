@@ -1,4 +1,5 @@
-//! Reads: from this replica, or merged with the states of other replicas.
+//! Reads a session from this replica, first merging the states of other replicas if the consistency level
+//! requires it.
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, ID_TAKEN_UNTIL_MS, Reason};
@@ -14,18 +15,18 @@ use super::{
     RegionStaleness, Stop, Target, TouchSession, Wait, WriteOptions,
 };
 
-/// A live session, and how it was read.
+/// The result of a read: the session and the response metadata.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ReadAnswer {
-    /// The session.
+    /// The session's content, login and deadlines.
     pub session: LiveSession,
-    /// Names all that the answer reflects.
+    /// A token for all the writes that this response reflects.
     pub causal_token: Bytes,
-    /// The id that was shown has been replaced, and is accepted only for a while.
+    /// Whether the presented ID has been replaced and is accepted only during its grace period.
     pub id_replaced: bool,
-    /// How old the revocations are that the answer goes by, if that was asked for.
+    /// This node's revocation lag for each region, if the request asked for it.
     pub staleness: Vec<RegionStaleness>,
-    /// The time by which the session was judged live, in milliseconds since the Unix epoch.
+    /// When the session's validity was checked, in milliseconds since the Unix epoch.
     pub answered_at_ms: u64,
 }
 
@@ -40,7 +41,8 @@ impl Coordinator {
     ) -> Attempt<R> {
         Self::require_token(&options.causal_token, call.target, progress)?;
         if options.asks_staleness() && progress.freshness.is_none() {
-            // The freshness must predate every record that the read loads, and a first attempt keeps no progress.
+            // The freshness snapshot must predate every record that the read loads. Require admission first,
+            // because a first attempt's progress is discarded.
             progress.require_admission()?;
             progress.freshness = Some(self.freshness(options, call.target));
         }
@@ -54,8 +56,9 @@ impl Coordinator {
         read
     }
 
-    /// Touches first, so that the response has the new deadline. The weakest levels suffice: a lost touch only shortens
-    /// a session, and a read must not fail because other replicas are slow to confirm it.
+    /// Touches the session before the read, so that the response has the new deadline. The weakest
+    /// consistency and durability suffice: a lost touch only shortens a session, and a read must not fail
+    /// because other replicas are slow to confirm it.
     fn touch_before_read<'a>(
         &self,
         call: Call<'a>,
@@ -95,7 +98,8 @@ impl Coordinator {
         let record =
             progress.loaded.record(&self.engine, target.key).map_err(|stop| denier.unreadable(stop))?;
         let Some(record) = record else {
-            // A flood of unknown IDs is rejected without using in-flight slots.
+            // If the lookup's outcome is already known, fail immediately, so that a flood of unknown IDs does
+            // not use up in-flight slots.
             if !progress.is_admitted
                 && let Some(unknown) = self.lookups.known(&(target.key, target.shown))
             {
@@ -121,7 +125,7 @@ impl Coordinator {
         Ok(show(live.only(&options.attributes), &causal_token)?)
     }
 
-    /// Adds to a denial the time until which no other session can have the ID.
+    /// Adds to a not-found or revoked error the time until which the session ID cannot be reused.
     fn with_id_taken(&self, stop: Stop, state: &Bytes) -> Stop {
         match (stop, SessionView::open(state, &self.decode_limits)) {
             (Stop::Failed(failure), Ok(view))
@@ -133,7 +137,8 @@ impl Coordinator {
         }
     }
 
-    /// Merges into this replica what as many others hold as the level asks for.
+    /// Fetches the session from as many replicas as the consistency level requires, and merges their states
+    /// into this replica.
     pub(super) async fn merge_from_others(
         &self,
         target: Target,
@@ -154,7 +159,7 @@ impl Coordinator {
 }
 
 impl ReadAnswer {
-    /// Copies a record and its causal token.
+    /// Builds an owned result from a borrowed record and its causal token.
     ///
     /// # Errors
     /// The record is malformed.

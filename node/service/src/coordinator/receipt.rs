@@ -1,4 +1,4 @@
-//! Receipts of revocations: which regions have applied one, and waiting for them.
+//! Revocation receipts, which report the regions that have applied a revocation and can wait for them.
 
 use std::collections::BTreeSet;
 
@@ -9,21 +9,21 @@ use sojourn_replication::Coverage;
 
 use super::{Attempt, CausalToken, Coordinator, Deadline, Progress, Target, Wait};
 
-/// The regions that a caller waits for.
+/// The regions that must apply a revocation before the response is sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReceiptWait {
-    /// All of them.
+    /// Whether to wait for all regions.
     pub all: bool,
-    /// These, by name; only without `all`.
+    /// The names of the regions to wait for. Must be empty if `all` is set.
     pub regions: Vec<String>,
 }
 
-/// Which regions have applied a revocation.
+/// A report of which regions have applied a revocation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
-    /// By name.
+    /// The revocation's progress in each region, by region name.
     pub regions: Coverage,
-    /// Names the revocation, to ask again later.
+    /// A token that identifies the revocation in later receipt requests.
     pub token: Bytes,
 }
 
@@ -36,7 +36,7 @@ pub struct ReceiptQuery {
     pub wait: ReceiptWait,
 }
 
-/// The regions that an answer waits for.
+/// The names of the regions that a receipt waits for.
 pub struct Awaited(BTreeSet<String>);
 
 impl Awaited {
@@ -47,10 +47,11 @@ impl Awaited {
 }
 
 impl Coordinator {
-    /// What a call waits for; to be asked before anything is written.
+    /// Validates `wait` and returns the regions to wait for. Call this before writing, so that an invalid
+    /// request changes nothing.
     ///
     /// # Errors
-    /// A region that is named does not hold the partition.
+    /// `wait` sets both of its fields, or names a region that does not store the partition.
     pub(super) fn awaited(&self, wait: ReceiptWait, partition: Partition) -> Result<Awaited, Failure> {
         let known = self.regions_of(partition);
         if wait.all && !wait.regions.is_empty() {
@@ -63,7 +64,8 @@ impl Coordinator {
         Ok(self.awaited_unchecked(&wait, partition))
     }
 
-    /// The regions of a wait that [`Self::awaited`] has accepted. One that has left since then counts as reached.
+    /// Returns the regions to wait for, for a `wait` that [`Self::resolve_awaited_regions`] has already
+    /// validated. A region that has since left the cluster counts as complete.
     pub(super) fn awaited_unchecked(&self, wait: &ReceiptWait, partition: Partition) -> Awaited {
         Awaited(if wait.all { self.regions_of(partition) } else { wait.regions.iter().cloned().collect() })
     }
@@ -81,12 +83,16 @@ impl Coordinator {
         progress.require_admission()?;
         let partition = target.partition;
         let vector = revocation(&query.token, partition)?;
+        // Validate only before the wait, so that a region that leaves in the meantime does not fail the
+        // request.
         if !progress.receipt.is_finished() {
             self.awaited(query.wait.clone(), partition)?;
         }
         let wait =
             || Wait::Receipt(partition, vector.clone(), self.awaited_unchecked(&query.wait, partition));
         let mut receipt = progress.receipt.or_wait(wait)?.clone();
+        // Version vectors also cover skipped writes. If the revocation was lost, no region may be reported as
+        // having applied it.
         if self.is_lost(target, &vector, progress)? {
             for region in receipt.regions.values_mut() {
                 (region.complete, region.holding) = (false, 0);
@@ -95,10 +101,11 @@ impl Coordinator {
         Ok(receipt)
     }
 
-    /// Answers for a logout of a principal.
+    /// Returns the receipt for a revocation that was written to a principal's record, such as a global
+    /// logout.
     ///
     /// # Errors
-    /// The token is not of such a logout, or no region has the name that is awaited.
+    /// The token does not belong to such a revocation, or `wait` names an unknown region.
     pub async fn principal_receipt(
         &self,
         token: &[u8],
@@ -111,7 +118,8 @@ impl Coordinator {
         Ok(self.receipt_of(partition, &vector, &awaited, deadline).await)
     }
 
-    /// The receipt of what `vector` names.
+    /// Waits until the awaited regions have the writes in `vector` or the deadline is near, and returns the
+    /// receipt.
     pub(super) async fn receipt_of(
         &self,
         partition: Partition,
@@ -126,7 +134,8 @@ impl Coordinator {
         Receipt { regions, token: CausalToken::encode(partition, vector) }
     }
 
-    /// This replica has passed over the entry, because no node held it any more.
+    /// Returns whether the revocation was lost: this replica's version vector covers it, but the session is
+    /// still valid. That happens if the write was skipped because no node had it anymore.
     fn is_lost(&self, target: Target, vector: &VersionVector, progress: &Progress) -> Attempt<bool> {
         if self.engine.lacking(target.partition, vector) > 0 {
             return Ok(false);
@@ -137,7 +146,7 @@ impl Coordinator {
     }
 }
 
-/// What a token names, if it is about this partition.
+/// Decodes a receipt token into its version vector, and checks that the token belongs to `partition`.
 fn revocation(token: &[u8], partition: Partition) -> Result<VersionVector, Failure> {
     let of_another = || Failure::field("token", "the token from a revocation response");
     let token = CausalToken::decode(token).map_err(|failure| failure.with("field", "token"))?;

@@ -1,4 +1,4 @@
-//! Uses of session ids that a rotation has replaced.
+//! Handles replays: requests that use a session ID after a rotation has replaced it.
 
 use sojourn_base::status::Failure;
 use sojourn_model::command::Command;
@@ -9,7 +9,8 @@ use super::validity::{Purpose, check_id};
 use super::{Call, Coordinator, Deadline, Denial, Operation, RevokeSession, Target, Wait};
 
 impl Coordinator {
-    /// Refuses an id that is not, or no more, the session's; the use of one that was replaced is noted.
+    /// Rejects an ID that the session never had or no longer has. The use of a replaced ID is recorded as a
+    /// replay.
     pub async fn check_id(
         &self,
         ids: &Register<Rotation>,
@@ -23,7 +24,8 @@ impl Coordinator {
         Err(denial.failure(now_ms))
     }
 
-    /// Counts the use of an id that was replaced, and marks the session unless this node has just done so.
+    /// Counts a replay in the metrics, and records it in the session unless this node has recently recorded
+    /// one.
     pub(super) async fn note_replay(&self, target: Target) {
         self.counters.add_replay();
         if !self.router.is_here(target.partition) || !self.is_mark_due(target).await {
@@ -39,10 +41,10 @@ impl Coordinator {
         }
     }
 
-    /// Ends a session because an id was shown that another one had replaced.
+    /// Revokes a session because a client presented one of its replaced IDs.
     ///
     /// # Errors
-    /// The write failed: the session may go on.
+    /// The write failed, so the session may still be valid.
     pub async fn end_by_replaced_id(
         &self,
         namespace: &str,
@@ -54,6 +56,7 @@ impl Coordinator {
         if view.has_ended() {
             return Ok(());
         }
+        // The presented ID would be rejected as replaced, so the revocation uses the session's current ID.
         let target = Target { shown: view.ids().current_secret(), ..target };
         let revoke = RevokeSession { reason: "replaced_id".to_owned(), ..RevokeSession::default() };
         let call = Call { namespace, target, operation: &Operation::Revoke(revoke) };

@@ -1,4 +1,4 @@
-//! How the coordinator reaches the other replicas of a session.
+//! The coordinator's interface to the other replicas of a session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,10 +7,10 @@ use async_trait::async_trait;
 use sojourn_model::session::{Dot, Key, Partition, VersionVector};
 use sojourn_replication::{AckShortfall, Consistency, Coverage, Fetched, ReadShortfall, Replication};
 
-/// The other replicas.
+/// The replication operations that the coordinator needs. The simulator provides its own implementation.
 #[async_trait]
 pub trait Replicas: Send + Sync + 'static {
-    /// Waits until as many replicas have a write of this node on their disks as a level asks for.
+    /// Waits until as many replicas as `level` requires have synced a write from this node to disk.
     async fn wait_acks(
         &self,
         partition: Partition,
@@ -19,7 +19,7 @@ pub trait Replicas: Send + Sync + 'static {
         timeout: Duration,
     ) -> Result<(), AckShortfall>;
 
-    /// A record as other replicas hold it: as many answers as a level asks for, this node counted as one.
+    /// Fetches a record from as many replicas as `level` requires. This node counts as one of them.
     async fn fetch(
         &self,
         key: Key,
@@ -27,10 +27,11 @@ pub trait Replicas: Send + Sync + 'static {
         timeout: Duration,
     ) -> Result<Vec<Fetched>, ReadShortfall>;
 
-    /// Which regions are known to hold all that a vector names.
+    /// Returns which regions are known to have all the writes in `vector`.
     fn coverage(&self, partition: Partition, vector: &VersionVector) -> Coverage;
 
-    /// The same, once it is as wanted or `timeout` has passed.
+    /// Waits until the per-region coverage of `vector` satisfies `is_wanted` or `timeout` elapses, and
+    /// returns that coverage.
     async fn wait_coverage(
         &self,
         partition: Partition,
@@ -39,8 +40,8 @@ pub trait Replicas: Send + Sync + 'static {
         timeout: Duration,
     ) -> Coverage;
 
-    /// By region, as of when this node knows all that the replicas of a partition held, by its monotonic
-    /// clock; none: nothing is known.
+    /// Returns, for each region, the time up to which this node has all of that region's writes to
+    /// `partition`. Times are on this node's monotonic clock, and `None` means unknown.
     fn fresh_as_of(&self, partition: Partition) -> BTreeMap<String, Option<Duration>>;
 }
 

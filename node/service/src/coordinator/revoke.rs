@@ -1,4 +1,4 @@
-//! Ends one session permanently.
+//! Revokes one session permanently.
 
 use std::borrow::Cow;
 
@@ -14,27 +14,27 @@ use super::{
     Attempt, Call, CausalToken, Coordinator, Progress, Receipt, ReceiptWait, Terms, Wait, WriteOptions,
 };
 
-/// A session is to end for ever.
+/// A request to revoke a session permanently.
 #[derive(Clone, Default)]
 pub struct RevokeSession {
-    /// Why, for those who look later.
+    /// The reason for the revocation, which is stored in the tombstone and returned to later requests.
     pub reason: String,
-    /// Regions that must have applied it before the answer.
+    /// The regions that must apply the revocation before the response is sent.
     pub wait: ReceiptWait,
-    /// How the write is to be made.
+    /// The write's consistency level, durability, idempotency key and causal token.
     pub options: WriteOptions,
 }
 
-/// A session that has ended for ever.
+/// The result of revoking a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Revoked {
-    /// When, in milliseconds since the Unix epoch.
+    /// When the session was revoked, in milliseconds since the Unix epoch.
     pub revoked_at_ms: u64,
-    /// Why; that of the first revocation if there were several.
+    /// The reason for the revocation. If the session was revoked several times, this is the first reason.
     pub reason: String,
-    /// Names the revocation, for a later call on any node.
+    /// A token for the revocation, which a later request can pass to any node.
     pub causal_token: Bytes,
-    /// Which regions have applied it.
+    /// The regions that have applied the revocation so far.
     pub receipt: Receipt,
 }
 
@@ -69,8 +69,10 @@ impl Coordinator {
     ) -> Attempt<Plan<'a>> {
         let target = call.target;
         check_reason(&request.reason)?;
+        // Reject an invalid list of regions before anything is written.
         self.awaited(request.wait.clone(), target.partition)?;
         let mut options = request.options.clone();
+        // An unreadable policy must not prevent a logout, unless the write needs the policy's defaults.
         let checked = match catch(self.records.policy(call.namespace, &progress.loaded))? {
             Ok(in_force) => {
                 options = options.with_levels_of(&in_force.policy);
@@ -82,7 +84,8 @@ impl Coordinator {
         let before = match checked {
             Ok(before) => before,
             Err(failure) if failure.reason() == Reason::SessionRotated => return Err(failure.into()),
-            // A session that its principal has ended, or whose validity is unknown, is revoked anyway.
+            // Revoke the session anyway if it was already revoked through its principal, or if its validity
+            // cannot be determined.
             Err(_) => Before::default(),
         };
         let command = Cow::Owned(Command::Revoke { reason: request.reason.as_str().into() });

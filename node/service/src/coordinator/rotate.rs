@@ -1,4 +1,4 @@
-//! Replaces the ID of a valid session.
+//! Rotates the ID of a valid session.
 
 use std::borrow::Cow;
 
@@ -11,25 +11,27 @@ use super::attempt::catch;
 use super::write::{Plan, planned};
 use super::{Attempt, Call, Coordinator, Progress, SessionChanges, Target, Wait, WriteOptions, Written};
 
-/// For how long an id is accepted after a routine rotation if the caller says nothing, in milliseconds.
+/// The default grace period for the old ID after a rotation without a login, in milliseconds.
 const GRACE_MS_DEFAULT: u64 = 30_000;
 
-/// A live session is to get another id.
+/// A request to replace a session's ID while keeping its content.
 #[derive(Clone)]
 pub struct RotateSession {
-    /// What stands for the new id.
+    /// The hash of the new session ID's secret.
     pub new_id: SecretHash,
-    /// For how long the id that is shown is accepted, in milliseconds; none: 30 s, or with a login not at all.
+    /// How long the old ID stays valid, in milliseconds. `None` means 30 seconds, or no grace period if the
+    /// changes include a login.
     pub grace_ms: Option<u64>,
-    /// What else changes.
+    /// Changes to apply in the same write as the rotation.
     pub changes: SessionChanges,
-    /// The session is being used.
+    /// Whether to also extend the session's idle deadline.
     pub touch: bool,
-    /// The answer is to have the session.
+    /// Whether the response includes the session.
     pub return_session: bool,
-    /// Revoke the session if the presented ID was already replaced: someone else has a copy of it.
+    /// Whether to revoke the session if the presented ID was already replaced, which suggests that the ID was
+    /// stolen.
     pub end_if_replaced: bool,
-    /// How the write is to be made.
+    /// The write's consistency level, durability, idempotency key and causal token.
     pub options: WriteOptions,
 }
 
@@ -45,6 +47,8 @@ impl Coordinator {
         let rotated = Call { target: Target { shown: request.new_id, ..call.target }, ..call };
         let plan = planned(plan, || self.plan_rotate(call, rotated, request, progress))?;
         let (committed, progress) = self.apply(call.namespace, plan, progress)?;
+        // For a known idempotency key, the engine returns the original write's reply. Any other reply means
+        // that the key was reused.
         if committed.reply != (Reply::Rotated { secret: request.new_id }) {
             let message = "options.idempotency_key was already used for a different change to this session";
             let failure = Failure::new(Reason::IdempotencyKeyReused, message);
@@ -71,7 +75,7 @@ impl Coordinator {
         self.plan_change(call, Cow::Owned(command), device, options, progress)
     }
 
-    /// Whether the session has this ID already.
+    /// Returns whether the ID in `target` is already the session's current ID.
     fn has_id(&self, target: Target, progress: &Progress) -> Attempt<bool> {
         let Ok(Some(state)) = catch(progress.loaded.state(&self.engine, target.key))? else {
             return Ok(false);
@@ -80,6 +84,8 @@ impl Coordinator {
     }
 }
 
+/// Returns the grace period to use. A login allows none, because the pre-login ID must not give access to the
+/// logged-in session.
 fn checked_grace_ms(asked_ms: Option<u64>, is_login: bool) -> Result<u64, Failure> {
     match asked_ms {
         None if is_login => Ok(0),

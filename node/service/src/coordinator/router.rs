@@ -1,4 +1,4 @@
-//! Where a session's partition is served.
+//! Finds the nodes that serve a partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -7,25 +7,26 @@ use parking_lot::RwLock;
 use sojourn_membership::{Membership, MembershipWatch, NodeState};
 use sojourn_model::session::{Partition, ReplicaId};
 
-/// Where a call goes.
+/// Whether a partition is served by this node or by other nodes.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Place {
-    /// This node serves it.
+    /// This node serves the partition.
     Here,
-    /// These nodes serve it: first those of this node's region, and within each region in order of preference.
+    /// Only other nodes serve the partition. Nodes in this region come first, and each region's nodes are in
+    /// order of preference.
     There(Vec<ReplicaId>),
 }
 
-/// Finds replicas by the layout of the moment.
+/// Finds a partition's replicas in the current layout.
 pub struct Router {
     membership: MembershipWatch,
     own: ReplicaId,
     region: String,
-    /// With the membership that it was worked out from.
+    /// The partitions that this node serves, cached with the membership from which they were computed.
     served: RwLock<Option<(Arc<Membership>, Served)>>,
 }
 
-/// By partition, whether this node serves it.
+/// A flag for each partition that says whether this node serves it.
 #[derive(Clone)]
 struct Served(Arc<[bool]>);
 
@@ -36,32 +37,33 @@ impl Served {
 }
 
 impl Router {
-    /// Follows `membership`, as the node `own` of a region.
+    /// Creates a router for the node `local_replica` in `region`, which follows changes to `membership`.
     #[must_use]
     pub fn new(membership: MembershipWatch, own: ReplicaId, region: String) -> Self {
         Self { membership, own, region, served: RwLock::default() }
     }
 
-    /// This node.
+    /// Returns this node's replica ID.
     #[must_use]
     pub fn own(&self) -> ReplicaId {
         self.own
     }
 
-    /// This node's region.
+    /// Returns the name of this node's region.
     #[must_use]
     pub fn region(&self) -> &str {
         &self.region
     }
 
-    /// Where the replicas are that serve a partition. A node that is about to
-    /// serve it does not count: it may lack what the others have acknowledged.
+    /// Returns whether this node serves `partition`, or else which nodes do. A future replica during
+    /// rebalancing does not count, because it may lack acknowledged writes.
     #[must_use]
     pub fn place(&self, partition: Partition) -> Place {
         if self.is_here(partition) { Place::Here } else { Place::There(self.other_replicas(partition)) }
     }
 
-    /// The other nodes that serve a partition: first those of this region, each region in order of preference.
+    /// Returns the other nodes that serve `partition`. Nodes in this region come first, and each region's
+    /// nodes are in order of preference.
     #[must_use]
     pub fn other_replicas(&self, partition: Partition) -> Vec<ReplicaId> {
         let membership = self.membership.borrow();
@@ -72,13 +74,13 @@ impl Router {
         local.iter().chain(remote).copied().filter(|replica| *replica != self.own).collect()
     }
 
-    /// Whether this node serves a partition.
+    /// Returns whether this node serves `partition` in the current layout.
     #[must_use]
     pub fn is_here(&self, partition: Partition) -> bool {
         self.served().contains(partition)
     }
 
-    /// What this node serves by the layout of the moment.
+    /// Returns the partitions that this node serves, recomputing them only if the membership has changed.
     fn served(&self) -> Served {
         let membership = self.membership.borrow();
         if let Some((of, served)) = &*self.served.read()
@@ -91,7 +93,7 @@ impl Router {
         self.served.write().insert((Arc::clone(&membership), Served(own.collect()))).1.clone()
     }
 
-    /// Whether this node serves any partition of sessions.
+    /// Returns whether this node serves at least one session partition.
     #[must_use]
     pub fn holds_any(&self) -> bool {
         let membership = self.membership.borrow();
@@ -101,7 +103,7 @@ impl Router {
         membership.layout.session_partitions().any(held)
     }
 
-    /// Other nodes that take new sessions: first those of this node's region.
+    /// Returns the other active nodes that can create sessions, with those in this region first.
     #[must_use]
     pub fn others(&self) -> Vec<ReplicaId> {
         let membership = self.membership.borrow();
@@ -114,13 +116,13 @@ impl Router {
         others.into_iter().map(|node| node.replica).collect()
     }
 
-    /// The membership of the moment.
+    /// Returns a snapshot of the current membership.
     #[must_use]
     pub fn membership(&self) -> Arc<Membership> {
         self.membership.borrow().clone()
     }
 
-    /// Follows the membership.
+    /// Returns a handle for watching membership changes.
     #[must_use]
     pub fn watch(&self) -> MembershipWatch {
         self.membership.clone()

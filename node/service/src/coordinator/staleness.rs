@@ -1,4 +1,4 @@
-//! How old the revocations are that a read goes by, and the bound that a caller may set.
+//! Measures the revocation lag of a read, and enforces the client's limit on it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,35 +7,35 @@ use sojourn_base::status::{Failure, Reason};
 
 use super::{Coordinator, ReadOptions, Target};
 
-/// By region, as of when its writes are known here; none: not known.
+/// For each region, the monotonic time up to which this node has that region's writes. `None` means unknown.
 type AsOf = BTreeMap<String, Option<Duration>>;
 
-/// How old the revocations of a region are that a node goes by.
+/// This node's revocation lag for one region.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegionStaleness {
-    /// The region.
+    /// The name of the region.
     pub region: String,
-    /// None: nothing is known of the region.
+    /// The lag in milliseconds, or `None` if it is unknown.
     pub staleness_ms: Option<u64>,
 }
 
-/// What this node knew of revocations before it read a session. The read reflects at least that.
+/// A snapshot of how up to date this node was before a read. The read is at least that fresh.
 pub(super) struct Freshness {
     session: AsOf,
-    /// Of the partition that says which principals have logged out everywhere.
+    /// The freshness of the global partition, which stores global logouts.
     principals: AsOf,
     bound_ms: Option<u64>,
 }
 
 impl ReadOptions {
-    /// Whether a read asks how old the revocations are.
+    /// Returns whether the read limits the revocation lag or asks for it in the response.
     pub(super) fn asks_staleness(&self) -> bool {
         self.revocations_staleness_ms_max.is_some() || self.report_revocations_staleness
     }
 }
 
 impl Coordinator {
-    /// To be taken before the session and its principal are read.
+    /// Captures how up to date this node is. Must be called before the session and its principal are read.
     pub(super) fn freshness(&self, options: &ReadOptions, target: Target) -> Freshness {
         Freshness {
             session: self.replicas.fresh_as_of(target.partition),
@@ -44,10 +44,10 @@ impl Coordinator {
         }
     }
 
-    /// How old they are by now.
+    /// Returns the revocation lag for each region, measured from the snapshot until now.
     ///
     /// # Errors
-    /// Older than the caller allows.
+    /// The request sets a limit, and some region's lag exceeds it or is unknown.
     pub(super) fn staleness(
         &self,
         freshness: &Freshness,
@@ -64,6 +64,8 @@ impl Coordinator {
 impl Freshness {
     fn figures(&self, has_principal: bool, now: Duration) -> Vec<RegionStaleness> {
         let mut as_of = self.session.clone();
+        // A global logout can also revoke this session, so the older of the two times counts. `None` sorts
+        // first, so an unknown time wins.
         if has_principal {
             for (region, principals) in &self.principals {
                 let known = as_of.entry(region.clone()).or_insert(*principals);
@@ -78,7 +80,7 @@ impl Freshness {
     }
 }
 
-/// Rounded up, so that the figure is never less than the truth.
+/// Converts a duration to milliseconds, rounding up so that the lag is never understated.
 fn millis_up(age: Duration) -> u64 {
     u64::try_from(age.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }

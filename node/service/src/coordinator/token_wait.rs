@@ -1,4 +1,4 @@
-//! Holds a request back until this replica has the writes that its causal token names.
+//! Delays a request until this replica has the writes that its causal token covers.
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, Reason};
@@ -6,6 +6,7 @@ use sojourn_base::status::{Failure, Reason};
 use super::{Attempt, CausalToken, Coordinator, Deadline, Progress, Target, Wait};
 
 impl Coordinator {
+    /// Returns `Wait::CausalToken` until the request has waited for its token. An empty token needs no wait.
     pub(super) fn require_token(token: &Bytes, target: Target, progress: &Progress) -> Attempt<()> {
         if !token.is_empty() {
             progress.causal_token.or_wait(|| Wait::CausalToken(target, token.clone()))?;
@@ -13,7 +14,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Waits until this replica holds all that a token names.
+    /// Waits until this replica has all the writes that a causal token covers.
     pub(super) async fn wait_for_token(
         &self,
         token: &[u8],
@@ -24,10 +25,11 @@ impl Coordinator {
         let key = if partition == target.partition {
             target.key
         } else if partition == self.global() {
-            // Of a logout everywhere: any key of its partition will do, as it names a write to no session.
+            // The token comes from a write such as a global logout. The key only selects the global
+            // partition, so any key in it will do.
             self.records.policy_key("")
         } else {
-            // A token of another partition says nothing about this session.
+            // A token for another partition covers no write to this session.
             return Ok(());
         };
         let wait = deadline.left_to_wait(&*self.env.clock);
@@ -41,7 +43,8 @@ impl Coordinator {
             Failure::new(Reason::NotYet, message)
         })?;
         if was_here && !self.router.is_here(target.partition) {
-            // This node may have handed over all that it had, and be about to leave or to forget it.
+            // This node may have handed the partition over, and may be about to delete its data or leave the
+            // cluster.
             let message = "the session's partition moved to other nodes during the request";
             return Err(Failure::new(Reason::NotReady, message));
         }

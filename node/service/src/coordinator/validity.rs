@@ -1,4 +1,4 @@
-//! Whether a session may be used: by its record, the ID that the client presents, its policy and its principal.
+//! Decides whether a session is valid, based on its record, the presented ID, its policy and its principal.
 
 use bytes::Bytes;
 use sojourn_base::status::{Failure, REVOKE_REASON, Reason, WITH_NAMESPACE};
@@ -11,7 +11,7 @@ use super::principals::{Eviction, Scope};
 use super::progress::Loaded;
 use super::{Attempt, Coordinator, LiveRecord, Progress, Stop, Target, Wait};
 
-/// Why a session is checked.
+/// The kind of access for which a session's validity is checked.
 #[derive(Clone, Copy)]
 pub(super) enum Purpose {
     /// A read that presents this ID.
@@ -22,26 +22,26 @@ pub(super) enum Purpose {
     Inspect,
 }
 
-/// Whether a session may be used.
+/// The result of a validity check: a valid session, or the reason for denying it.
 pub(super) type Verdict<'r> = Result<Valid<'r>, Denial>;
 
-/// What the check has learned about a session that may be used.
+/// The details that a validity check collects about a valid session.
 pub(super) struct Valid<'r> {
-    /// The login, which the check has taken out of the view.
+    /// The session's login, which the check has moved out of the view.
     pub(super) auth: Option<AuthView<'r>>,
-    /// The presented ID has been replaced, and is within its grace period.
+    /// Whether the presented ID has been replaced but is still within its grace period.
     id_replaced: bool,
-    /// When the policy ends the session, in milliseconds since the Unix epoch.
+    /// When the policy's timeouts expire the session, in milliseconds since the Unix epoch.
     pub(super) policy_ends_ms: Option<u64>,
 }
 
 impl<'r> Valid<'r> {
-    /// Who is logged in, if anyone is.
+    /// Returns the logged-in principal, if any.
     pub(super) fn principal(&self) -> Option<&'r str> {
         self.auth.as_ref().map(|auth| auth.principal).filter(|principal| !principal.is_empty())
     }
 
-    /// The record to show to a reader. `view` is the one that was checked at `now_ms`.
+    /// Builds the record that a read returns. `view` must be the view that was checked at `now_ms`.
     pub(super) fn into_record(self, view: SessionView<'r>, now_ms: u64) -> LiveRecord<'r> {
         LiveRecord {
             expires_at_ms: view.expires_at_ms().min(self.policy_ends_ms.unwrap_or(u64::MAX)),
@@ -55,32 +55,33 @@ impl<'r> Valid<'r> {
     }
 }
 
-/// Why a session may not be used.
+/// The reason why a session is not valid for a request.
 pub enum Denial {
-    /// This replica has only a part of the record.
+    /// This replica has only part of the session's record.
     Partial,
-    /// It has expired, by its own timeouts or by a policy that tightens them immediately.
+    /// The session has expired, by its own timeouts or by shorter ones that its policy applies to existing
+    /// sessions.
     Expired,
-    /// Its record has a revocation.
+    /// The session was revoked, and its record is a tombstone.
     Revoked(Option<Revocation>),
-    /// It never had the ID.
+    /// The session never had the presented ID.
     UnknownId,
-    /// A rotation has replaced the ID.
+    /// A rotation has replaced the presented ID.
     ReplacedId {
         /// The time of the last rotation, in milliseconds since the Unix epoch.
         rotated_at_ms: u64,
     },
-    /// All sessions of its namespace were ended.
+    /// A namespace logout has revoked the session.
     NamespaceEnded,
-    /// Its principal has ended it.
+    /// The session was revoked through its principal's record, for example by a global logout.
     PrincipalEnded(Ended),
-    /// Its principal has too many sessions. The eviction must be written before a client learns of it: otherwise the
-    /// session would be valid again when a newer one ends.
+    /// The session is over its principal's session limit. The eviction must be written before the client is
+    /// informed, or the session would become valid again when a newer session ends.
     Evicted(Box<Eviction>),
 }
 
 impl Coordinator {
-    /// Decides whether a session may be used. It only waits for its principal's records, and changes nothing.
+    /// Decides whether a session is valid. Changes nothing, and waits only for its principal's records.
     #[inline(always)]
     pub(super) fn check_validity<'r>(
         &self,
@@ -100,6 +101,8 @@ impl Coordinator {
         };
         let sessions_max = policy.sessions_max();
         let place = self.records.place(view.namespace(), auth.principal);
+        // Only a session limit needs the whole session list. Without one, most principals need no disk read
+        // at all.
         let scope = if sessions_max > 0 { Scope::Whole } else { Scope::Logouts };
         let Some(principal) = self.records.principal(place, scope, now_ms, loaded)? else {
             return Ok(Ok(valid));
@@ -114,10 +117,10 @@ impl Coordinator {
         })
     }
 
-    /// Why the session in `state` may not be used, whichever ID is presented; `None` if it is valid.
+    /// Returns why the session in `state` is invalid, or `None` if it is valid. Does not check a session ID.
     ///
     /// # Errors
-    /// Its policy or principal must be loaded or cannot be read, or an eviction must be written.
+    /// The session's policy or principal must be loaded or cannot be read, or an eviction must be written.
     pub fn inspect(
         &self,
         key: Key,
@@ -125,11 +128,13 @@ impl Coordinator {
         now_ms: u64,
         progress: &Progress,
     ) -> Attempt<Option<Denial>> {
+        // The only denial that the driver can record here is an eviction.
         if progress.denial.is_some() {
             return Ok(Some(Denial::PrincipalEnded(Ended::BySessionsMax)));
         }
         let mut view = SessionView::open(state, &self.decode_limits)?;
-        // Principals and policies are no sessions: neither a policy nor the end of their namespace ends them.
+        // Principals and policies are not sessions, so neither a policy nor a namespace logout applies to
+        // them.
         if self.engine.partition(&key) == self.global() {
             return Ok((view.liveness(now_ms) != Liveness::Live).then_some(Denial::Expired));
         }
@@ -147,21 +152,23 @@ impl Coordinator {
         }
     }
 
-    /// Drives [`Self::inspect`].
+    /// Returns why the session in `state` is invalid, or `None` if it is valid. Performs the waits that
+    /// [`Self::try_find_denial`] returns.
     pub async fn denial(&self, key: Key, state: &Bytes, now_ms: u64) -> Result<Option<Denial>, Failure> {
         self.load(|progress| self.inspect(key, state, now_ms, progress)).await
     }
 
-    /// Whether the session in `state` may be used.
+    /// Returns whether the session in `state` is valid.
     ///
     /// # Errors
-    /// Its policy or principal cannot be read.
+    /// The session's policy or principal cannot be read.
     pub async fn is_live(&self, target: Target, state: &Bytes, now_ms: u64) -> Result<bool, Failure> {
         Ok(self.denial(target.key, state, now_ms).await?.is_none())
     }
 }
 
-/// The part of [`Coordinator::check_validity`] that needs no principal, for callers that have already loaded it.
+/// Runs the checks of [`Coordinator::check_validity`] that need no principal. Callers that have already
+/// loaded the principal check it themselves.
 #[inline(always)]
 pub(super) fn check_record<'r>(
     view: &mut SessionView<'r>,
@@ -193,7 +200,8 @@ pub(super) fn check_record<'r>(
     Ok(Ok(Valid { auth: view.take_login()?, id_replaced, policy_ends_ms }))
 }
 
-/// Whether the presented ID is a replaced one within its grace period.
+/// Checks the presented session ID. Returns `true` if the ID has been replaced but is still within its grace
+/// period.
 pub(super) fn check_id(ids: &Register<Rotation>, purpose: Purpose, now_ms: u64) -> Result<bool, Denial> {
     let (Purpose::Read(shown) | Purpose::Write(shown)) = purpose else { return Ok(false) };
     match ids.judge(&shown, now_ms) {
@@ -218,7 +226,7 @@ impl Denial {
         Self::ReplacedId { rotated_at_ms: ids.current().map_or(0, |rotation| rotation.stamp().wall_ms()) }
     }
 
-    /// The error of a request that is denied at `now_ms`.
+    /// Returns the client error for this denial. `now_ms` is reported as the time of the response.
     pub fn failure(&self, now_ms: u64) -> Failure {
         let revoked = |message| Failure::new(Reason::SessionRevoked, message);
         match self {

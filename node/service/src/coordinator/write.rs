@@ -1,4 +1,5 @@
-//! The steps that all writes of a session share: check it, list its login, commit, and build the response.
+//! The steps that all session writes share: checking validity, listing a login, committing, and building the
+//! response.
 
 use std::borrow::Cow;
 
@@ -17,40 +18,43 @@ use super::{
     Attempt, Call, CausalToken, Coordinator, Denial, LiveSession, Progress, Stop, Target, Terms, Wait,
 };
 
-/// The response to a write.
+/// The result of a write to a session.
 #[derive(Clone, Debug, Default)]
 pub struct Written {
     /// The session after the write, if the request asked for it.
     pub session: Option<LiveSession>,
-    /// Names the write, for a later request at any node.
+    /// A token for the write, which a later request can pass to any node.
     pub causal_token: Bytes,
-    /// When the session expires if it is not used again, in milliseconds since the Unix epoch. 0 if that is unknown: a
-    /// retry may find the session gone.
+    /// When the session expires unless it is touched again, in milliseconds since the Unix epoch. 0 if
+    /// unknown, for example because a retry found the session gone.
     pub expires_at_ms: u64,
-    /// How long after its last use that is, in milliseconds.
+    /// The time from the session's last touch until `expires_at_ms`, in milliseconds.
     pub expires_after_ms: u64,
 }
 
-/// A write that has passed its checks. Later attempts keep it, because the write itself changes what was checked.
+/// A write that has passed its checks. Later attempts reuse the plan, because the write itself changes the
+/// state that was checked.
 pub(super) struct Plan<'a> {
     pub(super) target: Target,
     pub(super) command: Cow<'a, Command>,
     pub(super) terms: Terms,
-    /// The device of the command's login; empty if unknown.
+    /// The device name, if the command includes a login. Empty if unknown.
     pub(super) device: &'a str,
     pub(super) before: Before,
 }
 
-/// What a login or a revocation must know about the session that it changes.
+/// The session's state before a write, as needed to update principals' session lists on a login or
+/// revocation.
 #[derive(Default)]
 pub(super) struct Before {
-    /// Who was logged in. Buffered writes skip this copy, since only admitted requests change a login.
+    /// The principal that was logged in. Always `None` on the fast path, which avoids the copy because only
+    /// admitted requests change a login.
     pub(super) principal: Option<String>,
-    /// The absolute deadline, in milliseconds since the Unix epoch.
+    /// The session's absolute deadline, in milliseconds since the Unix epoch.
     pub(super) deadline_ms: u64,
 }
 
-/// The plan of an earlier attempt, or a new one.
+/// Returns the plan from an earlier attempt, or creates and stores one.
 pub(super) fn planned<'p, 'a>(
     kept: &'p mut Option<Plan<'a>>,
     plan: impl FnOnce() -> Attempt<Plan<'a>>,
@@ -62,7 +66,7 @@ pub(super) fn planned<'p, 'a>(
 }
 
 impl Coordinator {
-    /// Checks that a session may be changed.
+    /// Checks that a session is valid for a write, and returns its prior state.
     pub(super) fn check_writable(
         &self,
         target: Target,
@@ -83,11 +87,14 @@ impl Coordinator {
         let valid =
             match self.check_validity(&mut view, target.key, purpose, policy, now_ms, &progress.loaded)? {
                 Ok(valid) => valid,
-                // The engine rejects these itself, unless the request repeats a write that it has already applied.
+                // Leave these cases to the engine, which rejects the write unless it is a retry of one that
+                // was already applied.
                 Err(Denial::Revoked(_)) => return Ok(Before::default()),
                 Err(Denial::Partial) if progress.rest_of_record.is_finished() => return Ok(Before::default()),
                 Err(denial) => return Err(denier.deny(denial, now_ms)),
             };
+        // Principal records expire, so a session without an absolute timeout must be listed again in each new
+        // period.
         if let Some(principal) = valid.principal().filter(|_| period::is_to_list_again(&view, now_ms)) {
             let listing = || Listing::new(view.namespace(), principal, target.key);
             progress.relisting.or_wait(|| Wait::Relisting(listing()))?;
@@ -97,7 +104,7 @@ impl Coordinator {
         Ok(Before { principal, deadline_ms: view.absolute_deadline_ms() })
     }
 
-    /// Commits a plan, and keeps the lists of the principals that it logs in or out up to date.
+    /// Commits a plan, and updates the session lists of the principals that it logs in or out.
     pub(super) fn apply<'p>(
         &self,
         namespace: &str,
@@ -106,7 +113,7 @@ impl Coordinator {
     ) -> Attempt<(&'p Committed, &'p Progress)> {
         let target = plan.target;
         if login_of(&plan.command).is_some() {
-            // The list entry comes first, so that no valid session is missing from the list.
+            // Write the list entry first, so that a crash cannot leave a valid session missing from the list.
             let epoch_seen = progress.login.or_wait(|| Wait::Login(Login::new(namespace, plan)))?;
             if let Some(auth) =
                 changes_mut(plan.command.to_mut()).and_then(|changes| changes.set_auth.as_mut())
@@ -116,13 +123,14 @@ impl Coordinator {
         }
         let committed = self.commit(target, &plan.command, &plan.terms, progress);
         let progress = &*progress;
+        // Hold back a failure until the list entry of a rejected login has been removed.
         let written = catch(committed.and_then(|()| Self::acknowledged(target, &plan.terms, progress)))?;
 
         let previous = plan.before.principal.as_deref();
         let next = login_of(&plan.command).filter(|next| previous != Some(next));
         let unlisted = match &written {
             Ok(_) if next.is_some() || matches!(*plan.command, Command::Revoke { .. }) => previous,
-            // A rejected login leaves the list again; one that may have been applied stays.
+            // Remove the entry of a rejected login. Keep it if the write may have been applied.
             Err(failure) if failure.changed_nothing() => next,
             _ => None,
         };
@@ -132,7 +140,8 @@ impl Coordinator {
         Ok((written?, progress))
     }
 
-    /// The response to a write. `call.target` has the ID that is valid after it.
+    /// Builds the response to a committed write. `context.target` must contain the ID that is valid after the
+    /// write.
     pub(super) fn written(
         &self,
         call: Call<'_>,
@@ -166,13 +175,14 @@ impl Coordinator {
             Err(denial @ (Denial::ReplacedId { .. } | Denial::Evicted(_))) => {
                 Err(denier.deny(denial, now_ms))
             }
-            // No other replica can change the state that the write has left.
+            // Skip the lookup: `state` is the result of this write, and no other replica can change it.
             Err(denial) => Err(Stop::Failed(denial.failure(now_ms))),
         }
     }
 }
 
-/// The principal that a command logs in; empty for a logout, `None` if it leaves the login as it is.
+/// Returns the principal that a command logs in. The name is empty for a logout, and `None` if the command
+/// does not change the login.
 pub(super) fn login_of(command: &Command) -> Option<&str> {
     let changes = match command {
         Command::Create(create) => &create.changes,
@@ -192,7 +202,8 @@ fn changes_mut(command: &mut Command) -> Option<&mut Changes> {
     }
 }
 
-/// A write is applied, but its session cannot be read. A retryable error would make the client write twice.
+/// Replaces a retryable error from reading a session back after a write, so that the client does not write
+/// twice.
 fn applied_but_unreadable(failure: Failure) -> Failure {
     if failure.reason().retry_after_ms() == 0 {
         return failure;

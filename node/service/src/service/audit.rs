@@ -1,4 +1,4 @@
-//! Which requests go into the audit log, and with what.
+//! Decides which requests are audited, and writes their audit log entries.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::{Permit, Request, Response, Service};
 use crate::audit::Entry;
 use crate::coordinator::Deadline;
 
-/// Of updates, only logins and logouts are audited.
+/// Returns whether a request goes into the audit log. An update does so only if it is a login or a logout.
 pub(super) fn is_audited(request: &Request) -> bool {
     match request.method() {
         Method::Create | Method::Rotate | Method::Revoke => true,
@@ -20,8 +20,8 @@ pub(super) fn is_audited(request: &Request) -> bool {
 }
 
 impl Service {
-    /// Runs a request that is not about one session, with one of the node's in-flight slots and within its deadline. It
-    /// is audited if its method is.
+    /// Runs a request that is not about a single session, with an in-flight slot and a deadline. The request
+    /// is audited if its method requires that.
     pub async fn execute<T, Work: Future<Output = Result<T, Failure>>>(
         &self,
         permit: &Permit<'_>,
@@ -32,7 +32,8 @@ impl Service {
         Self::audited(permit, self.coordinator.admitted(timeout, work)).await
     }
 
-    /// As [`Self::execute`] for feeds and exports, which have limits of their own and take neither slot nor deadline.
+    /// Opens a change feed or an export, with auditing. Streams have their own limits, so they get no
+    /// in-flight slot and no deadline.
     pub async fn execute_transfer<T>(
         &self,
         permit: &Permit<'_>,
@@ -55,8 +56,8 @@ impl Service {
         result
     }
 
-    /// The audit entry of a request about one session, if it needs one. It names the operation, whichever method the
-    /// permit is for: a token refresh is a rotation.
+    /// Starts the audit entry for a single-session request, if it needs one. The entry names the operation
+    /// rather than the permit's method, so a token refresh is logged as a rotation.
     pub(super) fn begin_audit(permit: &Permit<'_>, request: &Request) -> Result<Option<Entry>, Failure> {
         if !is_audited(request) {
             return Ok(None);

@@ -11,19 +11,21 @@ use super::{Malformed, Origin, Permit, Request, Response, Service, Wait};
 use crate::access::Role;
 use crate::coordinator::{Deadline, Operation, ReadAnswer, ReadOptions, Stop, check_namespace};
 
-/// Reads of one batch that wait concurrently: all of them, so that unknown IDs share their lookups.
+/// The maximum number of concurrent reads in one batch. It is high enough to run a whole batch concurrently,
+/// so that unknown IDs share their lookups.
 const BATCH_READS_MAX: usize = 256;
 
-/// Reads of several sessions with the same options.
+/// A request to read several sessions with the same options.
 pub struct BatchRead {
     pub origin: Origin,
     pub session_ids: Vec<String>,
-    /// Options that could not be decoded fail each read.
+    /// The read options, or the error from decoding them, with which each read then fails.
     pub options: Result<ReadOptions, Failure>,
 }
 
 impl Service {
-    /// The result of each read, in the order of the IDs. The batch counts as one request against all limits.
+    /// Reads a batch of sessions, and returns the results in the order of the IDs. The batch counts as one
+    /// request against all limits.
     pub async fn read_batch(
         &self,
         permit: &Permit<'_>,
@@ -105,8 +107,8 @@ impl Service {
     }
 }
 
-/// A batch has one causal token, which belongs to one session. It does not prove that any other session of the batch
-/// has expired, so such a denial is reported as uncertain.
+/// Turns a not-found error into a retryable one if some regions could not be queried. A batch has only one
+/// causal token, which cannot prove that the batch's other sessions have expired.
 fn without_proof(failure: Failure) -> Failure {
     match failure.fact(UNASKED_REGIONS).filter(|_| failure.reason() == Reason::SessionNotFound) {
         Some(regions) => Unknown::Unasked(regions.split(',').map(str::to_owned).collect()).into(),

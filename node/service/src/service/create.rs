@@ -1,4 +1,4 @@
-//! Where a new session goes, and which ID it gets.
+//! Chooses the ID of a new session and the node that creates it.
 
 use sojourn_base::status::Failure;
 use sojourn_model::session::ReplicaId;
@@ -6,19 +6,21 @@ use sojourn_model::session::ReplicaId;
 use super::{Origin, Service, ids};
 use crate::coordinator::{CreateSession, Place, Target, check_namespace};
 
-/// IDs that are drawn before the request goes to another node. The layout may lose this node's last partition meanwhile.
+/// The maximum number of IDs to generate before forwarding the request instead. The limit is needed because
+/// this node may lose its last partition during the search.
 const DRAWS_MAX: usize = 100_000;
 
-/// Where a session is created.
+/// The node on which a new session is created.
 pub(super) enum NewPlace {
-    /// At this node, with this ID.
+    /// Create the session on this node, with this ID.
     Here(String, Target),
-    /// At the first of these nodes that responds.
+    /// Forward the request to the first of these nodes that responds.
     There(Vec<ReplicaId>),
 }
 
 impl Service {
-    /// Checks an adopted ID or generates a new one, and sets `create.is_new_id` accordingly.
+    /// Validates an adopted ID or generates a new one, and decides which node creates the session. Sets
+    /// `create.is_new_id` accordingly.
     pub(super) async fn place_new(
         &self,
         namespace: &str,
@@ -27,7 +29,7 @@ impl Service {
         origin: Origin,
     ) -> Result<NewPlace, Failure> {
         check_namespace(namespace)?;
-        // Nodes of the previous release forward the keys of their Redis clients this way.
+        // Only peers may set this flag: nodes of the previous release use it to forward Redis keys.
         if create.open_ended && origin == Origin::Client {
             return Err(Failure::field(
                 "open_ended",
@@ -50,7 +52,7 @@ impl Service {
     }
 
     async fn allows_adopted_ids(&self, namespace: &str, origin: Origin) -> Result<bool, Failure> {
-        // The forwarding node has checked.
+        // The forwarding node has already checked this.
         if origin == Origin::Peer {
             return Ok(true);
         }
@@ -58,7 +60,8 @@ impl Service {
         Ok(policy.adopted_ids_allowed.map_or(self.coordinator.config.adopted_ids_allowed, |set| set == 1))
     }
 
-    /// Draws IDs until one falls into a partition that this node serves, so that the write is not forwarded.
+    /// Generates IDs until one maps to a partition that this node serves, so that the write does not have to
+    /// be forwarded.
     fn mint_here(&self, namespace: &str) -> Option<(String, Target)> {
         let router = &self.coordinator.router;
         if !router.holds_any() {

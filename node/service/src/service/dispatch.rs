@@ -1,4 +1,4 @@
-//! Takes an admitted request to the node that stores its session, and runs it there.
+//! Routes an admitted request to a node that stores its session, and runs it there.
 
 use sojourn_base::status::{Failure, Reason};
 use sojourn_base::telemetry::Method;
@@ -9,7 +9,8 @@ use super::{Origin, Request, Response, Service, Wait, ids};
 use crate::coordinator::{self, Call, Deadline, Operation, Place, Target, check_namespace};
 
 impl Service {
-    /// Continues a request. Routing is boxed, so that requests that only wait for this node have a small future.
+    /// Continues a request after its first attempt. The routing future is boxed, so that requests that only
+    /// wait locally have a small future.
     pub(super) async fn dispatch(
         &self,
         namespace: &str,
@@ -25,6 +26,8 @@ impl Service {
         }
     }
 
+    /// Runs a request on this node, or forwards it if this node does not serve the partition or is still
+    /// catching up.
     async fn route(
         &self,
         namespace: &str,
@@ -66,10 +69,12 @@ impl Service {
             return self.forward(namespace, session_id, operation, replicas, *origin, deadline).await;
         }
         if is_behind {
+            // A generated ID can belong to any partition, so any serving node can take that request.
             let others =
                 partition.map_or_else(|| router.others(), |partition| router.other_replicas(partition));
             match self.forward(namespace, session_id, operation, others, *origin, deadline).await {
-                // No replica has run it, for example because the whole region is starting.
+                // No replica ran the request, for example because the whole region is starting. Wait to catch
+                // up, and run it here.
                 Err(failure) if failure.reason() == Reason::NoReplica && *origin == Origin::Client => {
                     self.coordinator
                         .wait_until_current(deadline.left_to_wait(&*self.coordinator.env.clock))
@@ -84,7 +89,8 @@ impl Service {
         }
     }
 
-    /// Runs an operation under the hash of each ID secret until one of them finds the session.
+    /// Runs an operation with the session key from each ID secret in turn, until one of them finds the
+    /// session.
     async fn run_by_any_secret(
         &self,
         namespace: &str,
@@ -95,7 +101,8 @@ impl Service {
         let mut denied = None;
         for target in self.candidates(namespace, id).await? {
             match self.run_here(namespace, id, target, operation, deadline).await {
-                // Other nodes were asked only for this hash. They may know the session by another one.
+                // The lookup covered only this session key. Other nodes may store the session under the key
+                // from another secret.
                 Err(failure) if failure.reason() == Reason::SessionNotFound => {
                     denied.get_or_insert(failure);
                 }
@@ -105,6 +112,7 @@ impl Service {
         Err(denied.unwrap_or_else(Failure::not_found))
     }
 
+    /// Runs an operation on this node. For a rotation, also generates the new session ID.
     async fn run_here(
         &self,
         namespace: &str,
@@ -135,7 +143,8 @@ impl Service {
         response
     }
 
-    /// Runs an operation that gives the session a new ID. The client gets it whenever the write was applied.
+    /// Runs an operation that issues a new session ID. The client receives the ID whenever the write was
+    /// applied, even with an error.
     async fn run_issuing(
         &self,
         call: Call<'_>,

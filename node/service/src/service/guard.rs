@@ -1,5 +1,5 @@
-//! Admits requests. Every entry point of the service takes a [`Permit`], and only this module creates one, so a front
-//! end cannot skip authorization or the rate limit.
+//! Authorizes and rate-limits requests. Every entry point of the service takes a [`Permit`], and only this
+//! module can create one, so a front end cannot skip either check.
 
 use std::borrow::Cow;
 
@@ -9,20 +9,21 @@ use sojourn_base::telemetry::Method;
 use super::Service;
 use crate::access::{Caller, Role, role_of};
 
-/// Proof that one request in one namespace has passed the grants and the rate limit of its caller.
+/// Proof that a request in one namespace has passed its client's access control check and rate limit.
 pub struct Permit<'a> {
     caller: Cow<'a, Caller>,
     method: &'static str,
     namespace: Cow<'a, str>,
-    /// `None` for a method that any client with a grant may call.
+    /// The role that was checked, or `None` for a method that any client with a grant may call.
     role: Option<Role>,
 }
 
 impl<'a> Permit<'a> {
-    /// Admits a request and counts it against the caller's rate limit. `method` names it in the audit log.
+    /// Authorizes a request and counts it against the client's rate limit. `method` is the request's name in
+    /// the audit log.
     ///
     /// # Errors
-    /// The caller lacks the role in this namespace, or exceeds its rate limit.
+    /// The client lacks the role in this namespace, or has exceeded its rate limit.
     pub fn request(
         caller: &'a Caller,
         method: &'static str,
@@ -38,13 +39,15 @@ impl<'a> Permit<'a> {
         })
     }
 
-    /// Admits a request that names no namespace and needs no role. The permit opens no operation that needs one.
+    /// Creates a permit for a request that needs no namespace or role. Only the rate limit is checked, so
+    /// this permit by itself authorizes no operation that needs a role.
     pub fn without_role(caller: &'a Caller, method: &'static str) -> Result<Self, Failure> {
         caller.throttle()?;
         Ok(Self { caller: Cow::Borrowed(caller), method, namespace: Cow::Borrowed(""), role: None })
     }
 
-    /// Completes with the denial once the grant behind this permit is removed. Streams end then.
+    /// Waits until the client loses the grant behind this permit, and returns the error with which to close
+    /// its stream.
     pub async fn revoked(self) -> Failure {
         match self.role {
             Some(role) => self.caller.until_denied(self.method, role, &self.namespace).await,
@@ -52,7 +55,7 @@ impl<'a> Permit<'a> {
         }
     }
 
-    /// The same permit for a request that outlives the buffer that it arrived in.
+    /// Converts this into an owned permit, for a request that outlives the buffer that it arrived in.
     #[must_use]
     pub fn into_owned(self) -> Permit<'static> {
         let caller = Cow::Owned(self.caller.into_owned());
@@ -60,11 +63,11 @@ impl<'a> Permit<'a> {
         Permit { caller, method: self.method, namespace, role: self.role }
     }
 
-    /// Checks a role that the request turns out to need. The service calls this before each operation, so a permit for
-    /// one role never opens an operation of another.
+    /// Checks that the client has `role` in the permit's namespace. The service calls this before each
+    /// operation, so a permit for one role never authorizes an operation that needs another.
     ///
     /// # Errors
-    /// The caller lacks the role in this namespace.
+    /// The client lacks the role in this namespace.
     pub fn require(&self, role: Role) -> Result<(), Failure> {
         if Some(role) == self.role {
             return Ok(());
@@ -72,7 +75,7 @@ impl<'a> Permit<'a> {
         self.caller.require(self.method, role, &self.namespace)
     }
 
-    /// Who sent the request.
+    /// Returns the client that sent the request.
     #[must_use]
     pub fn caller(&self) -> &Caller {
         &self.caller
@@ -82,7 +85,7 @@ impl<'a> Permit<'a> {
         self.method
     }
 
-    /// The only namespace that the request may touch.
+    /// Returns the only namespace that the request may access.
     #[must_use]
     pub fn namespace(&self) -> &str {
         &self.namespace
@@ -90,7 +93,7 @@ impl<'a> Permit<'a> {
 }
 
 impl Service {
-    /// Admits a request about sessions. A rejection is counted in the request metrics.
+    /// Authorizes and rate-limits a session request. A rejection is counted in the request metrics.
     pub fn permit<'a>(
         &self,
         caller: &'a Caller,
@@ -102,7 +105,8 @@ impl Service {
     }
 }
 
-/// The role of a method that is about one namespace. In a constant, a method without one does not compile.
+/// Returns the role that a namespace-scoped gRPC method requires. In a constant, a method without such a role
+/// is a compile error.
 #[allow(clippy::panic, reason = "only the compiler runs it")]
 pub const fn required_role(path: &str) -> Role {
     match role_of(path) {
@@ -111,7 +115,7 @@ pub const fn required_role(path: &str) -> Role {
     }
 }
 
-/// A method's path in the table of roles, and its role.
+/// Returns a method's gRPC path and the role that it requires.
 pub(super) fn method_grant(method: Method) -> (&'static str, Role) {
     macro_rules! grant {
         ($name:literal) => {{

@@ -1,4 +1,4 @@
-//! Session ids as callers hold them: minting, and reading what is shown.
+//! Generates, parses and validates the session IDs that clients use.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -6,35 +6,38 @@ use sojourn_base::env::{Rng, SharedRng};
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::secret::{SECRET_BYTES, SEPARATOR, has_id_characters, secret_of_retry};
 
-/// Bytes of randomness in a minted id: 256 bits, 43 characters.
+/// The number of random bytes in a generated session ID. These 256 bits encode to 43 characters.
 const ID_BYTES: usize = 32;
 
-/// Longest session id, in bytes, without the secret of a rotation.
+/// The maximum length of a session ID in bytes, excluding the secret that a rotation appends.
 const ID_BYTES_MAX: usize = 256;
 
-/// Shortest adopted id, in bytes: 22 characters of base64 hold 128 bits.
+/// The minimum length of an adopted ID, in bytes. 22 base64 characters can encode 128 bits.
 const ADOPTED_ID_BYTES_MIN: usize = 22;
 
-/// Shortest idempotency key of a rotation, in bytes: whoever knows it and the old id is told the new one.
+/// The minimum length of a rotation's idempotency key, in bytes. The key must be unguessable, because anyone
+/// who has it and the old ID can obtain the new ID.
 const KEY_BYTES_MIN: usize = 16;
 
-/// An id that a caller shows: `<first id>`, or `<first id>~<secret in base64url>`.
+/// A session ID as presented by a client: `<first ID>`, or `<first ID>~<secret in base64url>` after a
+/// rotation.
 #[derive(Clone, Copy)]
 pub(super) struct ShownId<'a> {
-    /// Finds the session.
+    /// The session's original ID, which locates its record.
     pub(super) first: &'a str,
-    /// Must be that of its last rotation.
+    /// The rotation secret, which is checked against the session's latest rotation. `None` for an original
+    /// ID.
     pub(super) secret: Option<[u8; SECRET_BYTES]>,
 }
 
-/// Draws a new session id.
+/// Generates a random session ID.
 #[must_use]
 pub(super) fn mint(rng: &SharedRng) -> String {
     let bytes: [u8; ID_BYTES] = rng.with(|rng| rng.random());
     URL_SAFE_NO_PAD.encode(bytes)
 }
 
-/// Reads an id that a caller shows. The id itself never appears in the failure.
+/// Parses a session ID from a request. The error never contains the ID.
 pub(super) fn parse(id: &str) -> Result<ShownId<'_>, Failure> {
     let Some((first, secret)) = id.split_once(SEPARATOR) else {
         check_characters("session_id", id, 1)?;
@@ -47,19 +50,19 @@ pub(super) fn parse(id: &str) -> Result<ShownId<'_>, Failure> {
     Ok(ShownId { first, secret: Some(secret) })
 }
 
-/// Whether a string has the form of a session ID.
+/// Returns whether a string has the format of a session ID.
 pub fn is_well_formed(id: &str) -> bool {
     parse(id).is_ok()
 }
 
-/// The id that a rotation gives out.
+/// Formats the session ID that a rotation issues.
 #[must_use]
 pub(super) fn rotated(first: &str, secret: &[u8; SECRET_BYTES]) -> String {
     format!("{first}{SEPARATOR}{}", URL_SAFE_NO_PAD.encode(secret))
 }
 
-/// A secret for a new id: random, or, so that a retry gets the same one and nobody has to
-/// keep it, made from what only this call can show.
+/// Returns the secret for a rotated ID. Without an idempotency key, the secret is random. With one, it is
+/// derived from that key and the presented ID, so that a retry gets the same ID although no node stores it.
 pub(super) fn new_secret(
     key_secret: &[u8; 32],
     rng: &SharedRng,
@@ -77,7 +80,7 @@ pub(super) fn new_secret(
     }
 }
 
-/// Checks an id that a caller brings.
+/// Checks that adopted IDs are allowed, and that `id` has a valid format.
 pub(super) fn check_adopted_id(id: &str, allowed: bool) -> Result<(), Failure> {
     if !allowed {
         let message = "this node does not accept externally generated session IDs (api.adopted_ids_allowed); \

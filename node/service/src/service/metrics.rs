@@ -1,4 +1,4 @@
-//! Counts requests about sessions by method, duration and error.
+//! Records the metrics of session requests: counts and latency by method, and errors by reason.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use sojourn_base::telemetry::{Method, traces};
 use super::Service;
 
 impl Service {
-    /// Counts a finished request. `began` is on the monotonic clock.
+    /// Records the latency and any error of a finished request. `started_at` is on the monotonic clock.
     pub(super) fn observe(&self, method: Method, failure: Option<&Failure>, began: Duration) {
         let counters = &self.coordinator.counters;
         let duration = self.coordinator.env.clock.monotonic().saturating_sub(began);
@@ -19,7 +19,7 @@ impl Service {
         }
     }
 
-    /// Counts a request that was rejected before it began.
+    /// Records a request that was rejected before it started, and returns `failure` unchanged.
     pub(super) fn rejected(&self, method: Method, failure: Failure) -> Failure {
         self.observe(method, Some(&failure), self.coordinator.env.clock.monotonic());
         failure

@@ -1,9 +1,10 @@
-//! The request service: the one path from a front end to the sessions of the cluster.
+//! The request service, through which every front end accesses the cluster's sessions.
 //!
-//! It owns authorization, rate limits, in-flight limits, quotas, the audit log, request metrics, session IDs and
-//! forwarding. A front end decodes a request, obtains a [`Permit`], calls [`Service::attempt`] and, if that must wait,
-//! [`Service::resume`], and encodes the response. Requests about Redis keys take the same steps in [`keys`]. Protobuf
-//! appears only as the wire format between nodes, in `forward` and `keys::wire`.
+//! It handles authorization, rate limits, in-flight limits, quotas, the audit log, request metrics, session
+//! IDs and forwarding. A front end decodes a request, obtains a [`Permit`], calls [`Service::attempt`], calls
+//! [`Service::resume`] if the request must wait, and encodes the response. Requests for Redis keys follow the
+//! same steps in [`keys`]. Protobuf is used only as the wire format between nodes, in `forward` and
+//! `keys::wire`.
 
 mod audit;
 mod batch;
@@ -46,7 +47,8 @@ pub struct Service {
 }
 
 impl Service {
-    /// `key_secret` is derived from the cluster key, and encrypts the session IDs of forwarded requests.
+    /// Creates the service. `key_secret` is derived from the cluster key, and encrypts the session IDs in
+    /// forwarded requests.
     pub fn new(
         coordinator: Arc<Coordinator>,
         replication: Arc<Replication>,
@@ -67,18 +69,18 @@ impl Service {
         Self { coordinator, replication, id_secrets, id_seal, keys }
     }
 
-    /// The part of the service for Redis keys.
+    /// Returns the service for Redis keys.
     #[must_use]
     pub fn keys(&self) -> &Arc<Keys> {
         &self.keys
     }
 
-    /// Encrypts and decrypts the session IDs that travel between nodes.
+    /// Returns the cipher for session IDs that are sent between nodes.
     pub fn id_seal(&self) -> &IdSeal {
         &self.id_seal
     }
 
-    /// This node's ID, as responses report it.
+    /// Returns this node's replica ID in the form that responses use.
     pub fn replica_id(&self) -> u32 {
         self.coordinator.router.own().0.into()
     }

@@ -1,4 +1,4 @@
-//! Requests about one session and their responses, independent of any protocol.
+//! Protocol-independent requests and responses for a single session.
 
 use sojourn_base::status::Failure;
 use sojourn_base::telemetry::Method;
@@ -7,44 +7,46 @@ use sojourn_model::session::Key;
 
 use crate::coordinator::{Operation, Outcome, ReadAnswer};
 
-/// Who sent a request to this node.
+/// Whether a request came directly from a client or was forwarded by a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Origin {
-    /// A client. The request may be forwarded.
+    /// A client sent the request, so it may be forwarded.
     Client,
-    /// Another node, which has authorized the client. The request is never forwarded again.
+    /// Another node forwarded the request after authorizing the client. It is never forwarded again.
     Peer,
 }
 
-/// A request about one session. Its namespace is that of its [`Permit`](super::Permit).
+/// A request for a single session. The namespace comes from the request's [`Permit`](super::Permit).
 pub struct Request {
     pub origin: Origin,
-    /// The ID that the client presents. For a creation it is the ID to adopt, or empty to have one generated.
+    /// The session ID that the client presents. In a create request, it is the ID to adopt, or empty to
+    /// generate one.
     pub session_id: String,
     pub operation: Result<Operation, Malformed>,
 }
 
-/// An operation that the front end could not decode. It is limited, audited and counted like any other, and then fails.
+/// An operation that the front end could not decode. It is rate-limited, audited and counted like any other,
+/// and then fails.
 pub struct Malformed {
     pub method: Method,
     pub failure: Failure,
-    /// As [`Request::login`].
+    /// `Some(true)` if the request is a login, `Some(false)` if it is a logout, and `None` if it is neither.
     pub login: Option<bool>,
 }
 
-/// The result of a [`Request`]. `R` is the form that the front end gave to a read.
+/// The result of a [`Request`]. `R` is the type into which the front end encodes a read.
 pub struct Response<R = ReadAnswer> {
     pub outcome: Outcome<R>,
-    /// The session's key. A forwarded response has it only together with the session.
+    /// The session key. In a forwarded response, it is all zeros unless the response includes the session.
     pub key: Key,
-    /// The node that served the request.
+    /// The replica ID of the node that served the request.
     pub replica_id: u32,
-    /// The ID that a creation or a rotation has issued; otherwise empty.
+    /// The session ID that a create or rotate request issued. Empty for other requests.
     pub session_id: String,
 }
 
 impl Request {
-    /// A well-formed request from a client.
+    /// Creates a well-formed client request.
     pub fn new(session_id: String, operation: Operation) -> Self {
         Self { origin: Origin::Client, session_id, operation: Ok(operation) }
     }
@@ -63,7 +65,8 @@ impl Request {
         }
     }
 
-    /// Whether the request logs a principal in (`true`) or out (`false`); `None` if it leaves the login as it is.
+    /// Returns `Some(true)` if the request is a login, `Some(false)` if it is a logout, and `None` if it is
+    /// neither.
     pub(super) fn login(&self) -> Option<bool> {
         let login = |changes: &Changes| changes.set_auth.as_ref().map(|auth| !auth.principal.is_empty());
         match &self.operation {

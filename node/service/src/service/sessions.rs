@@ -1,4 +1,4 @@
-//! The entry points for requests about one session: attempt, and resume after a wait.
+//! The entry points for single-session requests: `attempt`, and `resume` after a wait.
 
 use std::time::Duration;
 
@@ -12,18 +12,21 @@ use super::guard::method_grant;
 use super::{Origin, Permit, Request, Response, Service};
 use crate::coordinator::{self, Attempt, Call, Deadline, LiveRecord, Operation, Stop, Target};
 
-/// What a request must wait for. Such a request has changed nothing.
+/// What a request must wait for after its first attempt. The attempt has changed nothing.
 pub enum Wait {
-    /// In-flight slots, the quota and the audit log; or the node that stores the session.
+    /// The request needs the slow path: in-flight slots, the quota check, the audit log, or forwarding to
+    /// another node.
     Dispatch,
-    /// What the coordinator needs for a session that this node stores.
+    /// This node stores the session, and the coordinator must perform this wait.
     Local(Target, coordinator::Wait),
 }
 
 impl Service {
-    /// Completes a request from memory, or returns what it must wait for. A pipeline is a batch of these attempts.
+    /// Completes a request from memory, or returns what it must wait for. A pipeline message is a batch of
+    /// these attempts.
     ///
-    /// `show` receives the record, the causal token and the key of a read, so a front end can encode them without a copy.
+    /// For a read, `encode_read` receives the record, the causal token and the session key, so that a front
+    /// end can encode them without a copy.
     pub fn attempt<R>(
         &self,
         permit: &Permit<'_>,
@@ -32,6 +35,8 @@ impl Service {
     ) -> Attempt<Response<R>, Wait> {
         let method = request.method();
         permit.require(method_grant(method).1)?;
+        // Audited and malformed requests always take the slow path, because only `resume` writes audit
+        // entries.
         let Some(operation) = request.operation.as_ref().ok().filter(|_| !is_audited(request)) else {
             return Err(Stop::Wait(Wait::Dispatch));
         };
@@ -53,7 +58,7 @@ impl Service {
         })
     }
 
-    /// Completes a request after the wait that its attempt returned. One that was not attempted starts with
+    /// Completes a request after its attempt returned `wait`. For a request that has not been attempted, pass
     /// [`Wait::Dispatch`].
     pub async fn resume(
         &self,
@@ -97,7 +102,8 @@ impl Service {
         })
     }
 
-    /// How this node accepts a request now.
+    /// Decides how to admit a request, based on this node's readiness. A node that is not ready accepts only
+    /// retries of writes that it has applied.
     pub(super) fn readiness(
         &self,
         origin: Origin,
@@ -106,7 +112,7 @@ impl Service {
         match self.coordinator.refuse_if_unready() {
             Ok(()) => Ok(Admission::WithSlot),
             Err(_) if is_retry() => Ok(Admission::RetryOnly),
-            // The forwarding node is still ready, and asks the next replica.
+            // This error makes the forwarding node try the next replica.
             Err(_) if origin == Origin::Peer => {
                 Err(Failure::new(Reason::NoReplica, "the replica is not ready to serve requests"))
             }
@@ -114,7 +120,7 @@ impl Service {
         }
     }
 
-    /// Runs a request within its deadline.
+    /// Runs a request with a deadline, and with an in-flight slot if `admission` requires one.
     pub(super) async fn admit_to_node<T, Work: Future<Output = Result<T, Failure>>>(
         &self,
         admission: Admission,
@@ -139,10 +145,11 @@ impl Service {
     }
 }
 
-/// How a request is accepted.
+/// The mode in which a request is admitted to this node.
 pub(super) enum Admission {
-    /// It takes one of the node's in-flight slots.
+    /// The request takes one of the node's in-flight slots.
     WithSlot,
-    /// The node is stopping, but still reports the outcome of a write that it has applied.
+    /// The request is a retry of an applied write. The node is not ready, but still reports that write's
+    /// outcome.
     RetryOnly,
 }

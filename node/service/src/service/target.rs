@@ -1,7 +1,8 @@
-//! From the id that a caller shows to the record of its session.
+//! Maps a session ID to the key of its record.
 //!
-//! The secret that ids are hashed with can be replaced. A session keeps the hash that it began with, so while there are
-//! several secrets, its record is looked for under the hash of each. All of them lead to the same partition.
+//! The secret that hashes session IDs can be rotated, and a session keeps the key that it was created with.
+//! While there are several secrets, the record is therefore searched for under each secret's key. All of
+//! these keys map to the same partition.
 
 use sojourn_base::status::Failure;
 use sojourn_model::session::{Key, SecretHash};
@@ -12,12 +13,12 @@ use super::ids::{self, ShownId};
 use super::{Permit, Service};
 use crate::coordinator::{Target, check_namespace};
 
-/// Secrets of [`Key::derive`].
+/// The secrets with which [`Key::derive`] hashes session IDs.
 #[derive(Clone)]
 pub(super) struct IdSecrets {
-    /// For new sessions.
+    /// The secret for new sessions.
     pub(super) current: [u8; 32],
-    /// For sessions that began with another one.
+    /// The secrets that existing sessions may have been created with.
     pub(super) others: Vec<[u8; 32]>,
 }
 
@@ -30,15 +31,15 @@ impl IdSecrets {
         std::iter::once(&self.current).chain(&self.others)
     }
 
-    /// The one that a session's key was made with.
+    /// Returns the secret from which `key` was derived, or the current secret if none matches.
     pub(super) fn of(&self, key: &Key, namespace: &str, first_id: &str) -> &[u8; 32] {
         self.all().find(|secret| Key::derive(secret, namespace, first_id) == *key).unwrap_or(&self.current)
     }
 }
 
 impl Service {
-    /// Checks namespace and id, and finds the session if it is in memory. Of any other one it says where a new session of
-    /// this id would be: [`Self::held_target`] looks further.
+    /// Validates the namespace and the ID, and returns the session's target without reading the disk. If no
+    /// record is in memory, uses the current secret. [`Self::resolve_stored_target`] also checks the disk.
     pub(super) fn target(&self, namespace: &str, id: &str) -> Result<Target, Failure> {
         check_namespace(namespace)?;
         let id = ids::parse(id)?;
@@ -50,7 +51,8 @@ impl Service {
         Ok(others.find(|other| self.is_in_memory(other)).unwrap_or(current))
     }
 
-    /// A session that this node serves now. None of any other, and if the disk must be asked with which secret it began.
+    /// Returns the session's target for the fast path. Returns `None` if the ID is invalid, this node cannot
+    /// serve the session now, or a disk read is needed to find the right secret.
     pub(super) fn target_here(&self, namespace: &str, id: &str) -> Option<Target> {
         let target = self.target(namespace, id).ok()?;
         let is_told = self.id_secrets.others.is_empty() || self.is_in_memory(&target);
@@ -59,7 +61,8 @@ impl Service {
         (is_told && is_served).then_some(target)
     }
 
-    /// As [`Self::target`], also if the session is on the disk.
+    /// Returns the session's target, reading the disk if necessary to find the secret that the session was
+    /// created with.
     pub(super) async fn held_target(&self, namespace: &str, id: &str) -> Result<Target, Failure> {
         let found = self.target(namespace, id)?;
         if self.id_secrets.others.is_empty() || self.is_in_memory(&found) {
@@ -68,7 +71,7 @@ impl Service {
         for target in self.targets(namespace, id)? {
             match self.coordinator.engine.read(target.key).await {
                 Ok(None) => {}
-                // A record that the disk has lost is one, too: others have it.
+                // A record that the disk has lost still counts, because other replicas have it.
                 Ok(Some(_)) | Err(EngineError::Refused(StepError::Partial)) => return Ok(target),
                 Err(error) => return Err(error.into()),
             }
@@ -76,19 +79,20 @@ impl Service {
         Ok(found)
     }
 
-    /// Where the session may be, by each secret.
+    /// Returns the session's possible targets, one for each secret.
     fn targets(&self, namespace: &str, id: &str) -> Result<Vec<Target>, Failure> {
         check_namespace(namespace)?;
         let id = ids::parse(id)?;
         Ok(self.id_secrets.all().map(|secret| self.target_by(secret, namespace, id)).collect())
     }
 
-    /// Where a new session is.
+    /// Returns the target of a new session, which uses the current secret.
     pub(super) fn locate(&self, namespace: &str, first_id: &str) -> Target {
         self.target_by(&self.id_secrets.current, namespace, ShownId { first: first_id, secret: None })
     }
 
-    /// Where the session may be, the most likely place first. It is a single place if the record is in memory.
+    /// Returns the session's possible targets, most likely first. Returns only one if the record is in
+    /// memory.
     pub(super) async fn candidates(&self, namespace: &str, id: &str) -> Result<Vec<Target>, Failure> {
         let target = self.target(namespace, id)?;
         if self.id_secrets.others.is_empty() || self.is_in_memory(&target) {
@@ -97,7 +101,8 @@ impl Service {
         self.targets_from_held(namespace, id).await
     }
 
-    /// Where a session of the permit's namespace may be under each secret, the place of this node's record first.
+    /// Returns the possible targets of a session in the permit's namespace, one for each secret. A target
+    /// with a local record comes first.
     pub async fn find(&self, permit: &Permit<'_>, id: &str) -> Result<Vec<Target>, Failure> {
         self.targets_from_held(permit.namespace(), id).await
     }

@@ -1,4 +1,5 @@
-//! The files of the page. They are part of the program, so there is nothing to build or to fetch.
+//! Serves the console's static files. They are embedded in the binary, so there is nothing to build or
+//! download.
 
 use axum::extract::Path;
 use axum::http::StatusCode;
@@ -13,7 +14,7 @@ const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// Name, type and content.
+/// The name, content type and content of each static file.
 const FILES: [(&str, &str, &str); 10] = [
     ("style.css", CSS, include_str!("style.css")),
     ("main.js", SCRIPT, include_str!("main.js")),
@@ -27,8 +28,8 @@ const FILES: [(&str, &str, &str); 10] = [
     ("explain.js", SCRIPT, include_str!("explain.js")),
 ];
 
-/// Only what this node serves is loaded, sent to and framed: text of others that got into the page by a mistake
-/// could do nothing.
+/// The Content Security Policy. The page may load from and connect to this node only, and cannot be framed.
+/// Untrusted text that reaches the page by mistake therefore cannot run or send data elsewhere.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src 'self' data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
@@ -47,7 +48,7 @@ fn answer(kind: &'static str, content: &'static str) -> Response {
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (REFERRER_POLICY, "no-referrer"),
-        // The next release has other files under the same names.
+        // Make browsers revalidate, because a new release serves different content under the same names.
         (CACHE_CONTROL, "no-cache"),
     ];
     (headers, content).into_response()

@@ -1,8 +1,9 @@
-//! Whether this node's wall clock may be trusted, and what is refused while it may not.
+//! Decides whether this node's wall clock can be trusted, and rejects operations that depend on it when it
+//! cannot.
 //!
-//! Replication compares the clocks of all nodes and tells the engine its verdict.
-//! Each use of the wall clock is checked against it, so that a clock that jumps
-//! stamps nothing: the engine does not wait for the next comparison.
+//! Replication compares the clocks of all nodes and reports its verdict to the engine. Every use of the wall
+//! clock is checked against that verdict. A clock jump is therefore detected before it produces a timestamp,
+//! without waiting for the next comparison.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
@@ -13,53 +14,54 @@ use super::Engine;
 use super::error::EngineError;
 use super::shared::Shared;
 
-/// What the other nodes' clocks say about this node's.
+/// The result of comparing this node's wall clock with its peers' clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockVerdict {
-    /// The verdict.
+    /// Whether this node's clock agrees with its peers' clocks.
     pub state: ClockState,
-    /// The own wall clock less the middle of all clocks, in milliseconds.
+    /// This node's wall clock minus the median of all clocks, in milliseconds.
     pub offset_ms: i64,
-    /// What [`Now::wall_less_monotonic_ms`] would be if the own wall clock were in the
-    /// middle, or as long as no majority has agreed, what it was at the start; none
-    /// for the only node.
+    /// The expected value of [`Now::wall_less_monotonic_ms`], which is used to detect clock jumps.
+    ///
+    /// This is the value that would put the wall clock at the median of all clocks. Until a majority has
+    /// agreed, it is the value at startup. It is `None` in a single-node cluster.
     pub expected_ms: Option<i64>,
 }
 
-/// How a node's wall clock stands.
+/// The state of a node's wall clock relative to its peers' clocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClockState {
-    /// This node has started and waits for its peers: until enough of them have
-    /// told their clocks, nothing may be stamped or judged.
+    /// The node has just started, and too few peers have reported their clocks. It cannot assign timestamps
+    /// or check expiry yet.
     Waiting,
-    /// No other clock was compared with it.
+    /// No peer has reported its clock, so this node's clock is unverified.
     #[default]
     Unheard,
-    /// It is that of the only node, so that there is none to compare it with.
+    /// This is the only node, so there is no other clock to compare with.
     Alone,
-    /// It is with the majority.
+    /// The clock agrees with the majority of clocks.
     Agreed,
-    /// Clocks differ by more than is allowed and no majority tells which are wrong.
+    /// The clocks differ by more than the allowed offset, and no majority shows which ones are wrong.
     Disputed,
-    /// It is off: nothing may be stamped or judged by it.
+    /// The clock is out of sync, and must not be used for timestamps or expiry checks.
     Off,
 }
 
-/// The wall clock is not to be trusted now.
+/// The reason why the wall clock cannot be trusted at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClockError {
-    /// It is off.
+    /// The clock is too far from the peers' clocks.
     #[error(
         "this node's clock is {offset_ms} ms off from its peers' clocks, and the limit is {offset_max_ms} ms \
          (engine.clock_offset_max_ms)"
     )]
     Off {
-        /// The own clock less that of the peers.
+        /// This node's clock minus its peers' clocks, in milliseconds.
         offset_ms: i64,
-        /// How far it may be off either way.
+        /// The maximum allowed offset in either direction, in milliseconds.
         offset_max_ms: u64,
     },
-    /// Its peers have not told theirs yet.
+    /// The node is still waiting for its peers to report their clocks.
     #[error(
         "this node has not compared its clock with its peers' clocks since it started; without peers, it \
          keeps waiting if its clock is behind the latest timestamp on its disk or has jumped since startup"
@@ -73,15 +75,16 @@ impl From<ClockError> for EngineError {
     }
 }
 
-/// Stands for "nothing is expected".
+/// The value of `ClockGuard::expected_ms` that represents `None`.
 const NONE: i64 = i64::MIN;
 
-/// The last verdict, in a form that each call can look at.
+/// The latest clock verdict, mirrored in atomics so that every request can check it without a lock.
 pub(super) struct ClockGuard {
     offset_max_ms: u64,
     is_off: AtomicBool,
     is_waiting: AtomicBool,
     is_agreed: AtomicBool,
+    /// The expected difference between the wall clock and the monotonic clock, or `NO_EXPECTED_MS`.
     expected_ms: AtomicI64,
     verdict: watch::Sender<ClockVerdict>,
 }
@@ -109,10 +112,13 @@ impl ClockGuard {
         }
     }
 
+    /// Returns the wall clock time in milliseconds, or an error if the clock cannot be trusted.
     fn check(&self, now: Now) -> Result<u64, ClockError> {
         if self.is_waiting.load(Ordering::Relaxed) {
             return Err(ClockError::Waiting);
         }
+        // The monotonic clock does not jump, so a change in the difference between the two clocks reveals a
+        // wall clock jump.
         let offset_ms = match self.expected_ms.load(Ordering::Relaxed) {
             NONE => 0,
             expected_ms => now.wall_less_monotonic_ms().saturating_sub(expected_ms),
@@ -123,12 +129,13 @@ impl ClockGuard {
         Ok(now.wall_ms)
     }
 
-    /// True if a majority of the clocks has confirmed the own one.
+    /// Returns whether a majority of clocks agrees with this node's clock.
     pub(super) fn is_agreed(&self) -> bool {
         self.is_agreed.load(Ordering::Relaxed)
     }
 
-    /// What is removed is gone: unlike an answer, that needs a clock that others have confirmed.
+    /// Returns the wall clock time in milliseconds if it is safe to delete records based on it. Deletion is
+    /// irreversible, so the clock must agree with the majority, unless this is the only node.
     fn check_for_removal(&self, now: Now) -> Option<u64> {
         let is_confirmed = matches!(self.verdict.borrow().state, ClockState::Agreed | ClockState::Alone);
         self.check(now).ok().filter(|_| is_confirmed)
@@ -158,35 +165,37 @@ fn tell(verdict: ClockVerdict) {
 }
 
 impl Engine {
-    /// Tells what the other nodes' clocks say about this one's.
+    /// Sets the result of the latest comparison between this node's clock and its peers' clocks.
     pub fn set_clock(&self, verdict: ClockVerdict) {
         self.shared.clock_guard.set(verdict);
     }
 
-    /// This node's clock less that of its peers. Nothing is locked any more when it is told: whoever sets a verdict
-    /// holds other locks meanwhile, for which the caller may wait next.
+    /// Returns this node's clock minus its peers' clocks, in milliseconds.
+    ///
+    /// The verdict's lock is released before this returns. That prevents a deadlock, because the task that
+    /// sets a verdict holds other locks that the caller may need next.
     #[must_use]
     pub fn clock_offset_ms(&self) -> i64 {
         self.shared.clock_guard.verdict.borrow().offset_ms
     }
 
-    /// Follows what was told last.
+    /// Subscribes to the verdicts that are passed to `set_clock`.
     #[must_use]
     pub fn clock_verdicts(&self) -> watch::Receiver<ClockVerdict> {
         self.shared.clock_guard.verdict.subscribe()
     }
 
-    /// The latest wall clock of the time before this start that the disk names, in
-    /// milliseconds; 0 if it names none.
+    /// Returns the latest wall clock time that was recorded on disk before this startup, in milliseconds
+    /// since the Unix epoch, or 0 if there is none.
     #[must_use]
     pub fn earlier_wall_ms(&self) -> u64 {
         self.shared.earlier_wall_ms
     }
 
-    /// The wall clock now, for judging expiry.
+    /// Returns the current wall clock time for expiry checks, in milliseconds since the Unix epoch.
     ///
     /// # Errors
-    /// [`ClockError`] if nothing may be judged by it.
+    /// Returns [`ClockError`] if the clock cannot be trusted.
     pub fn trusted_wall_ms(&self) -> Result<u64, ClockError> {
         self.shared.trusted_wall_ms()
     }
@@ -197,7 +206,8 @@ impl Shared {
         self.clock_guard.check(self.env.clock.now())
     }
 
-    /// The wall clock, if records may be removed by it: never before peers have confirmed it.
+    /// Returns the wall clock time in milliseconds, or `None` if the clock is not verified well enough to
+    /// delete records.
     pub(super) fn removal_wall_ms(&self) -> Option<u64> {
         self.clock_guard.check_for_removal(self.env.clock.now())
     }

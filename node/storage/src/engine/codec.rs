@@ -1,15 +1,16 @@
-//! The encoding of what the engine stores on disk. Numbers are variable-length integers.
+//! Encoding primitives for the engine's on-disk data. Numbers are encoded as varints.
 
 use bytes::{Buf, Bytes};
 use sojourn_model::session::{Key, Origin, ReplicaId, VersionVector, varint};
 
 pub(super) use sojourn_model::session::varint::put as put_number;
 
-/// The bytes end early, or have an impossible value.
+/// A decoding error: the input is truncated or contains an invalid value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed data")]
 pub(super) struct Malformed;
 
+/// Appends `bytes` with a varint length prefix.
 pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     put_number(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
@@ -28,7 +29,7 @@ pub(super) fn put_vector(out: &mut Vec<u8>, vector: &VersionVector) {
     }
 }
 
-/// Decodes one value after the other; never reads past the end.
+/// A bounds-checked decoder that reads values from a buffer in sequence.
 pub(super) struct Reader {
     rest: Bytes,
 }

@@ -1,4 +1,4 @@
-//! The engine's limits.
+//! The engine's settings and their validation.
 
 use serde::{Deserialize, Serialize};
 use sojourn_model::session::Partition;
@@ -6,70 +6,89 @@ use sojourn_model::session::limits::SessionLimits;
 
 use super::error::EngineError;
 
-/// Limits of the engine; [`EngineConfig::default`] gives the documented defaults.
+/// The engine's limits and intervals. [`EngineConfig::default`] returns the documented defaults.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct EngineConfig {
-    /// Partitions of sessions: a power of two, at most 32 768, fixed for the cluster's life. Default 256.
+    /// The number of session partitions. It must be a power of two up to 32,768, and cannot change after
+    /// bootstrap. The default is 256.
     #[serde(skip)]
     pub partition_count: u32,
-    /// What a session may hold.
+    /// The size limits for a session.
     #[serde(skip)]
     pub limits: SessionLimits,
-    /// What a record of the global partition may hold.
+    /// The size limits for a record in the global partition.
     #[serde(skip)]
     pub global_limits: SessionLimits,
-    /// Memory for cached records, in bytes. Records not yet checkpointed count but cannot be dropped. Default 0:
-    /// `sojournd` goes by the machine, the engine by itself takes 256 MiB. In the file of `sojournd` it is the memory
-    /// of the whole process, of which records get a share.
+    /// The memory limit for cached records, in bytes. Dirty records count toward it, but cannot be evicted
+    /// before their checkpoint.
+    ///
+    /// The default is 0, which means 256 MiB for a standalone engine, while `sojournd` derives a limit from
+    /// the machine's memory. In the `sojournd` configuration file, this setting is the memory budget of the
+    /// whole process, and records get a share of it.
     pub cache_bytes_max: usize,
-    /// Records that wait for their checkpoint, in bytes; beyond, writes wait. Default 0: half of the cache, and at
-    /// least 64 MiB.
+    /// The maximum total size of the records that are waiting for a checkpoint, in bytes. Writes wait when it
+    /// is exceeded. The default is 0, which means half of the cache, but at least 64 MiB.
     pub dirty_bytes_max: usize,
-    /// How often changed records are written behind, in milliseconds. Under load up to twelve times as long, until the
-    /// log has grown by four times what that would write, or by half of `log_disk_bytes_max`. Default 5 000.
+    /// The interval between checkpoints, in milliseconds. The default is 5,000.
+    ///
+    /// Under load, a checkpoint is postponed for up to twelve intervals. It runs earlier once the log has
+    /// grown by four times the size of the dirty records, or by half of `log_disk_bytes_max`.
     pub checkpoint_interval_ms: u64,
-    /// The longest that a `BUFFERED` write stays unsynced, in milliseconds. Default 100.
+    /// The maximum time for which a `BUFFERED` write stays unsynced, in milliseconds. The default is 100.
     pub sync_interval_ms: u64,
-    /// A disk that has not finished a write for this long has failed, in milliseconds. Default 30 000.
+    /// The time after which an unfinished write counts as a disk failure, in milliseconds. The default is
+    /// 30,000.
     pub disk_timeout_ms: u64,
-    /// A log block is closed at this size, in bytes. Default 64 KiB.
+    /// The size at which a log block is closed, in bytes. The default is 64 KiB.
     pub block_bytes_max: usize,
-    /// Log entries that wait for the disk, in bytes; beyond, writes wait. Default 32 MiB.
+    /// The maximum total size of the log entries that are not yet written to disk, in bytes. Writes wait when
+    /// it is exceeded. The default is 32 MiB.
     pub log_pending_bytes_max: usize,
-    /// Newest log blocks kept in memory for peers that lag a little, in bytes. Default 8 MiB.
+    /// The memory limit for recent log blocks, which are cached for peers that lag slightly, in bytes. The
+    /// default is 8 MiB.
     pub log_memory_bytes_max: usize,
-    /// The log on disk, in bytes; older blocks are dropped once checkpointed. Default 256 MiB.
+    /// The size limit for the log on disk, in bytes. Above it, the oldest blocks are deleted once a
+    /// checkpoint covers them. The default is 256 MiB.
     pub log_disk_bytes_max: u64,
-    /// Memory of the commit feed, in bytes. Default 16 MiB.
+    /// The memory limit for the commit feed, in bytes. The default is 16 MiB.
     pub feed_bytes_max: usize,
-    /// Memory for how sessions were before they ended, for the change feed, in bytes. Default 16 MiB.
+    /// The memory limit for the final states of ended sessions, which the change feed reports, in bytes. The
+    /// default is 16 MiB.
     pub final_bytes_max: usize,
-    /// Idempotency keys remembered for a partition. Default 896, half of what a hash table of 2 048 places holds: one
-    /// more, and it grows as keys come and go.
+    /// The maximum number of idempotency keys that are remembered per partition.
+    ///
+    /// The default is 896, which is half the capacity of a hash table with 2,048 buckets. With any more, the
+    /// table would grow as keys are inserted and removed.
     pub idempotency_items_max: usize,
-    /// How long an idempotency key is remembered, in milliseconds. Default 120 000.
+    /// How long an idempotency key is remembered, in milliseconds. The default is 120,000.
     pub idempotency_window_ms: u64,
-    /// How far ahead of the local wall clock a remote stamp may be, in milliseconds. Default 500.
+    /// How far a remote timestamp may be ahead of the local wall clock, in milliseconds. The default is 500.
     pub clock_offset_max_ms: u64,
-    /// Memory for remote entries held back until their stamp is due, in bytes. Default 4 MiB.
+    /// The memory limit for deferred writes (remote entries whose timestamps are too far in the future), in
+    /// bytes. The default is 4 MiB.
     pub held_bytes_max: usize,
-    /// How long after its absolute deadline a record is kept, and after its idle deadline its
-    /// content, in milliseconds, beyond `clock_offset_max_ms`. Default 60 000.
+    /// How long a record is kept after its absolute deadline, and its content after its idle deadline, in
+    /// milliseconds. `clock_offset_max_ms` is added to this margin. The default is 60,000.
     pub removal_margin_ms: u64,
-    /// Time in which every record is looked at once: whether it may go, or has lain idle, in
-    /// milliseconds. Default 600 000.
+    /// The time in which the sweep checks every record once for expiry and idleness, in milliseconds. The
+    /// default is 600,000.
     pub sweep_interval_ms: u64,
-    /// A record that is at least so large on the disk may have its changes beside it there, in bytes. Fixed for the life
-    /// of the data: smaller ones are read without a look for such changes. Default 4 KiB.
+    /// The minimum stored size of a record that can have a delta on disk, in bytes. The default is 4 KiB.
+    ///
+    /// It must not change for an existing data directory, because smaller records are read without checking
+    /// for a delta.
     #[serde(skip)]
     pub base_bytes_min: usize,
-    /// A record is written whole if what has changed would take more of it, in percent. Default 50.
+    /// The maximum size of a delta, as a percentage of its record's size. Above it, the record is written in
+    /// full. The default is 50.
     #[serde(skip)]
     pub delta_percent_max: usize,
-    /// Compares each change that was made by a patch or on an excerpt with that of the whole session, and each record that
-    /// is written as a delta with what a start would read, and panics if they differ. For tests and simulations; costs
-    /// more than it saves.
+    /// Whether to verify the fast paths, and panic on a mismatch. This is slow, and is meant for tests and
+    /// simulations.
+    ///
+    /// Each change made by a patch or on an excerpt is compared with the same change on the fully decoded
+    /// session. Each record written as a delta is compared with what a restart would read.
     #[serde(skip)]
     pub verify_excerpts: bool,
 }
@@ -106,22 +125,23 @@ impl Default for EngineConfig {
 }
 
 impl EngineConfig {
-    /// All partitions: those of sessions, and the global one.
+    /// Returns all session partitions, followed by the global partition.
     pub fn partitions(&self) -> impl Iterator<Item = Partition> + use<> {
         (0..=self.partition_count).map_while(|number| u16::try_from(number).ok().map(Partition))
     }
 
-    /// Memory for cached records, in bytes.
+    /// Returns the memory limit for cached records in bytes, with the default applied.
     #[must_use]
     pub fn cache_bytes_max(&self) -> usize {
         if self.cache_bytes_max == 0 { 256 << 20 } else { self.cache_bytes_max }
     }
 
-    /// Records that wait for their checkpoint, in bytes.
+    /// Returns the size limit for records that are waiting for a checkpoint in bytes, with the default
+    /// applied.
     #[must_use]
     pub fn dirty_bytes_max(&self) -> usize {
-        // Under a small bound, checkpoints of large sessions would follow each other without a pause, each
-        // for a few changes.
+        // With a small limit, large sessions would trigger back-to-back checkpoints that each cover only a
+        // few changes.
         if self.dirty_bytes_max == 0 {
             (self.cache_bytes_max() / 2).max(64 << 20)
         } else {
@@ -129,16 +149,17 @@ impl EngineConfig {
         }
     }
 
-    /// What a record of a partition may hold.
+    /// Returns the size limits for the records in `partition`.
     #[must_use]
     pub fn limits_of(&self, partition: Partition) -> &SessionLimits {
         if partition == Partition::global(self.partition_count) { &self.global_limits } else { &self.limits }
     }
 
-    /// Refuses what cannot work.
+    /// Checks that all settings are within their allowed ranges.
     ///
     /// # Errors
-    /// [`StepError::InvalidArgument`](super::StepError::InvalidArgument) names the setting and what is allowed.
+    /// Returns [`StepError::InvalidArgument`](super::StepError::InvalidArgument) with the name of the setting
+    /// and its allowed range.
     pub fn validate(&self) -> Result<(), EngineError> {
         let invalid = |field: &'static str, allowed: &str| Err(EngineError::invalid(field, allowed));
         if let Err(error) = self.limits.validate() {

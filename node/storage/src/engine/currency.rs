@@ -1,4 +1,4 @@
-//! Until when this node's state may be served. Replication decides it (`replication/core/currency`).
+//! Tracks the deadline until which this node's state is fresh enough to serve. Replication sets the deadline.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -8,7 +8,8 @@ use tokio::sync::watch;
 use super::Engine;
 
 pub(super) struct CurrentUntil {
-    /// For the check in each request. On the monotonic clock, in microseconds.
+    /// The deadline on the monotonic clock, in microseconds. It is atomic so that every request can check it
+    /// without a lock.
     micros: AtomicU64,
     changes: watch::Sender<Duration>,
 }
@@ -20,21 +21,22 @@ impl Default for CurrentUntil {
 }
 
 impl Engine {
-    /// Sets until when the state may be served, on the monotonic clock.
+    /// Sets the monotonic clock time until which this node's state is fresh enough to serve.
     pub fn set_current_until(&self, until: Duration) {
         let current = &self.shared.current_until;
         current.micros.store(u64::try_from(until.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
         current.changes.send_replace(until);
     }
 
-    /// Whether the state may be served now. False while this node catches up.
+    /// Returns whether this node's state is fresh enough to serve. This is false while the node is catching
+    /// up.
     #[must_use]
     pub fn is_current(&self) -> bool {
         let micros = self.shared.current_until.micros.load(Ordering::Relaxed);
         micros == u64::MAX || self.shared.env.clock.monotonic() < Duration::from_micros(micros)
     }
 
-    /// Waits until [`Self::is_current`] has the wanted value.
+    /// Waits until [`Self::is_current`] returns `wanted`.
     pub async fn wait_current(&self, wanted: bool) {
         let mut changes = self.shared.current_until.changes.subscribe();
         loop {

@@ -1,35 +1,35 @@
-//! What the engine refuses, and why.
+//! The errors that engine operations return.
 
 use sojourn_model::step::StepError;
 
 use crate::store::StoreError;
 
-/// Why a call on the engine failed. Nothing was changed, unless the variant says otherwise.
+/// The error of an engine operation. Nothing was changed, unless the variant says otherwise.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum EngineError {
-    /// The command cannot be carried out on the session as it is.
+    /// The command was rejected, because it is invalid or does not apply to the session's current state.
     #[error(transparent)]
     Refused(#[from] StepError),
-    /// The disk failed under this call.
+    /// The store returned an error during this operation.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// This node takes no writes. Nothing was changed.
+    /// This node is not accepting writes. Nothing was changed.
     #[error("not ready: {detail}")]
     NotReady {
-        /// Why.
+        /// The reason why the node is not ready.
         detail: String,
     },
-    /// The write is in memory here and perhaps at peers already, but could not be
-    /// synced as was asked for: it may be lost or kept.
+    /// The write was applied in memory and may have reached peers, but the requested sync failed. The write
+    /// may or may not survive.
     #[error("the write was applied but not synced to disk: {detail}")]
     Unsynced {
-        /// Why.
+        /// The reason why the sync failed.
         detail: String,
     },
 }
 
 impl EngineError {
-    /// An argument or setting is out of its range.
+    /// Creates the error for an argument or setting that is out of range.
     pub(super) fn invalid(field: &'static str, detail: impl Into<String>) -> Self {
         Self::Refused(StepError::InvalidArgument { field, detail: detail.into() })
     }
@@ -39,7 +39,7 @@ impl EngineError {
     }
 }
 
-/// A node has not yet seen what a causal token names.
+/// The error returned when this replica has not yet received all writes in a causal token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this replica has not yet received the writes in the causal token")]
 pub struct NotYet;

@@ -35,7 +35,7 @@ impl From<ClockError> for Failure {
 
 impl From<StoreError> for Failure {
     fn from(error: StoreError) -> Self {
-        // What failed is the operator's business, so it is in the log and not in the answer.
+        // The details are for the operator, so they go to the log and not into the response.
         sojourn_base::error!(%error, "a request failed because of a storage error");
         Self::new(Reason::StoreFailed, "this node's disk failed; a write may have been applied")
     }

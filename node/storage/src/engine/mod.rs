@@ -1,23 +1,23 @@
-//! The engine holds this node's sessions, in memory and on disk.
+//! The storage engine, which keeps this node's sessions in memory and on disk.
 //!
-//! A write changes the record in memory and appends its fragment to the replication log as one
-//! step; the record itself goes to the store later, with the next checkpoint. Each partition has
-//! one small mutex, which is never held over an `await`. See ARCHITECTURE.md.
+//! A write changes the record in memory and appends its fragment to the replication log in one step. The next
+//! checkpoint writes the record itself to the store. Each partition has one mutex, which is never held across
+//! an `await`. See ARCHITECTURE.md.
 //!
-//! | part | what it does |
+//! | module | responsibility |
 //! |---|---|
-//! | `step` | pure: a command on a state gives a new state and a fragment |
-//! | `validate` | pure: checks of user input and of replicated state, before anything changes |
-//! | `partition` | pure: one partition in memory |
-//! | `write` | local writes |
-//! | `remote` | what comes from other replicas |
-//! | `read` | records, version vectors and the log |
-//! | `feeds` | what the rest of the node follows: commits, the log, keys to ask peers about |
-//! | `log` | the replication log, which is also the write-ahead log |
-//! | `checkpoint` | changed records go to the store; a start reads them and the log back |
-//! | `population` | pure: how many sessions live here, and how large they are, by namespace |
-//! | `cleanup` | what goes away: expired and idle sessions, released partitions |
-//! | `disk` | work on the store, and what to do about damaged records |
+//! | `step` | Applies a command to a state, producing a new state and a fragment (pure). |
+//! | `validate` | Checks user input and replicated state before anything changes (pure). |
+//! | `partition` | The in-memory state of one partition (pure). |
+//! | `write` | Executes local writes. |
+//! | `remote` | Applies log entries and states from other replicas. |
+//! | `read` | Reads records, version vectors and the log. |
+//! | `feeds` | Streams commits, log entries and keys that need a peer lookup. |
+//! | `log` | The replication log, which is also the write-ahead log. |
+//! | `checkpoint` | Writes changed records to the store, and recovers at startup. |
+//! | `namespace_usage` | Estimates the number and size of sessions per namespace (pure). |
+//! | `cleanup` | Removes expired sessions, idle sessions and released partitions. |
+//! | `disk` | Runs blocking store operations, and handles corrupt records. |
 
 mod checkpoint;
 mod cleanup;
@@ -70,7 +70,8 @@ use sojourn_model::session::{Key, Partition};
 
 use shared::Shared;
 
-/// Holds this node's sessions. Shared as `Arc<Engine>`; dropping the last one ends its workers.
+/// The storage engine for this node's sessions. It is shared as `Arc<Engine>`, and dropping the last
+/// reference stops the background workers.
 pub struct Engine {
     shared: Arc<Shared>,
 }
@@ -82,31 +83,33 @@ impl Drop for Engine {
 }
 
 impl Engine {
-    /// About what lives here of a namespace. After a start it is counted anew, in the time of a sweep.
+    /// Returns an estimate of the number and size of a namespace's sessions on this node. After startup, the
+    /// estimate is incomplete until every partition has been swept once.
     #[must_use]
     pub fn tally_of(&self, namespace: &str) -> Tally {
         self.shared.population.lock().of(namespace)
     }
 
-    /// The namespaces that [`Self::tally_of`] has counted sessions in. Recent ones of other nodes may be missing.
+    /// Returns the namespaces in which [`Self::namespace_usage`] has counted sessions. A namespace whose
+    /// sessions were recently created on other nodes may be missing.
     #[must_use]
     pub fn namespaces(&self) -> Vec<String> {
         self.shared.population.lock().namespaces()
     }
 
-    /// The partition of a key.
+    /// Returns the partition that `key` belongs to.
     #[must_use]
     pub fn partition(&self, key: &Key) -> Partition {
         key.partition(self.shared.config.partition_count)
     }
 
-    /// The configuration in force.
+    /// Returns the configuration that the engine was opened with.
     #[must_use]
     pub fn config(&self) -> &EngineConfig {
         &self.shared.config
     }
 
-    /// Spares most calls the records of the global partition.
+    /// Returns the filter that lets most requests skip reading records from the global partition.
     pub fn global_filter(&self) -> &partition::GlobalFilter {
         &self.shared.global_filter
     }

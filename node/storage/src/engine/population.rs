@@ -1,23 +1,25 @@
-//! PURE. What lives here of each namespace: as the last sweep of each partition has counted it, and as writes of this
-//! node have changed that since. What comes from other nodes, and what sessions grow by, is counted by the next sweep.
+//! Estimates the number and size of this node's sessions in each namespace.
+//!
+//! The last sweep of each partition provides the baseline, and local writes adjust it. Writes from other
+//! nodes and the growth of sessions are counted only by the next sweep. This module is pure: it uses no
+//! clock, randomness or I/O.
 
 use std::collections::BTreeMap;
 
 use sojourn_model::session::Partition;
 
-/// Sessions, and the memory that their records take.
+/// The number and total size of a namespace's sessions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// How many there are.
+    /// The number of sessions.
     pub sessions: u64,
-    /// The length of their records, in bytes.
+    /// The total size of the sessions' encoded records, in bytes.
     pub bytes: u64,
 }
 
-/// By namespace.
 pub(super) type Counts = BTreeMap<Box<str>, Tally>;
 
-/// See the module.
+/// The usage estimates of all namespaces, per partition and in total.
 #[derive(Debug, Default)]
 pub(super) struct Population {
     partitions: BTreeMap<Partition, Counts>,
@@ -25,7 +27,7 @@ pub(super) struct Population {
 }
 
 impl Population {
-    /// A sweep has counted all sessions of a partition.
+    /// Replaces a partition's estimates with the exact counts from a completed sweep.
     pub(super) fn counted(&mut self, partition: Partition, counts: Counts) {
         for (namespace, before) in self.partitions.remove(&partition).unwrap_or_default() {
             take(&mut self.total, &namespace, before);
@@ -38,18 +40,19 @@ impl Population {
         }
     }
 
-    /// This node has made a session whose record takes so many bytes.
+    /// Counts a session that this node has created, whose record has a size of `bytes`.
     pub(super) fn begun(&mut self, partition: Partition, namespace: &str, bytes: u64) {
         let one = Tally { sessions: 1, bytes };
         add(self.partitions.entry(partition).or_default(), namespace, one);
         add(&mut self.total, namespace, one);
     }
 
-    /// This node has ended a session. One that was never counted takes no other's place.
+    /// Subtracts a session that this node has ended. Does nothing if the partition has no sessions counted
+    /// for `namespace`.
     pub(super) fn ended(&mut self, partition: Partition, namespace: &str) {
         let Some(counts) = self.partitions.get_mut(&partition) else { return };
         let Some(held) = counts.get(namespace).filter(|held| held.sessions > 0) else { return };
-        // Its record is gone already: it took as much as the others do on average.
+        // The record is already gone, so assume that it had the average size.
         let one = Tally { sessions: 1, bytes: held.bytes / held.sessions };
         take(counts, namespace, one);
         take(&mut self.total, namespace, one);
@@ -59,14 +62,15 @@ impl Population {
         self.total.keys().map(ToString::to_string).collect()
     }
 
-    /// What lives here of a namespace.
+    /// Returns the estimated usage of `namespace` across all partitions.
     pub(super) fn of(&self, namespace: &str) -> Tally {
         self.total.get(namespace).copied().unwrap_or_default()
     }
 }
 
-/// Adds what there is more of a namespace.
+/// Adds `added` to the entry for `namespace`, creating the entry if necessary.
 pub(super) fn add(counts: &mut Counts, namespace: &str, more: Tally) {
+    // Try `get_mut` first, because `entry` would allocate a key on every call.
     let held = match counts.get_mut(namespace) {
         Some(held) => held,
         None => counts.entry(namespace.into()).or_default(),

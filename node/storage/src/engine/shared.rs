@@ -1,4 +1,4 @@
-//! The state that the engine's calls and workers share.
+//! The state that is shared between the engine's request handlers and its background workers.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering};
@@ -26,45 +26,47 @@ use super::stats::Counters;
 use super::write::throttle::Throttle;
 use crate::store::Store;
 
-/// One partition, and the tasks that wait for it.
+/// A partition's state behind its mutex, with a notifier for the tasks that wait on the partition.
 pub(super) struct Cell {
     pub(super) state: Mutex<PartitionState>,
-    /// Notified when the version vector has advanced, or the partition can be held again.
+    /// Notified when the version vector advances, or when a released partition has been cleared and can be
+    /// stored again.
     pub(super) advanced: Notify,
 }
 
-/// See the module.
+/// The engine's state, which request handlers and background workers share.
 pub(super) struct Shared {
     pub(super) store: Arc<dyn Store>,
     pub(super) config: EngineConfig,
     pub(super) decode: DecodeLimits,
     pub(super) env: Environment,
-    /// By partition number; the last one is the global partition.
+    /// The partitions, indexed by number. The last one is the global partition.
     pub(super) cells: Vec<Cell>,
     pub(super) global_filter: Arc<GlobalFilter>,
     pub(super) log: Log,
     pub(super) commits: Arc<CommitRing>,
-    /// Keys of records that have become partial, for replication to complete.
+    /// The keys of records that have become partial. Replication fetches their full state from peers.
     pub(super) partial_keys: Arc<KeyQueue>,
-    /// Keys of sessions that seem to be idle, for replication to ask the other replicas about.
+    /// The keys of sessions that appear to be idle. Replication checks their last use with the other
+    /// replicas.
     pub(super) idle_keys: Arc<KeyQueue>,
     pub(super) ended_cache: EndedCache,
-    /// How often a version vector has moved without the log.
+    /// The number of times that a version vector has advanced without a log entry.
     pub(super) jumps: AtomicU64,
     pub(super) deferred: Mutex<Deferred>,
     pub(super) deferred_added: Notify,
     pub(super) clock: Mutex<Hlc>,
-    /// The latest wall clock time that the disk named at the start, in milliseconds.
+    /// The latest wall clock time that was found on disk at startup, in milliseconds since the Unix epoch.
     pub(super) earlier_wall_ms: u64,
     pub(super) clock_guard: ClockGuard,
     pub(super) incarnation: u32,
-    /// 0 until the node knows its replica id.
+    /// This node's replica ID, or 0 until the ID is known.
     pub(super) replica: AtomicU16,
-    /// Memory taken by cached records.
+    /// The memory used by cached records, in bytes.
     pub(super) cache_bytes: AtomicUsize,
-    /// Memory taken by records that wait for their checkpoint.
+    /// The memory used by records that are waiting for a checkpoint, in bytes.
     pub(super) dirty_bytes: AtomicUsize,
-    /// The partition from which records are evicted next, modulo the number of partitions.
+    /// The index of the next partition to evict records from, modulo the number of partitions.
     pub(super) eviction_hand: AtomicUsize,
     pub(super) reads: Mutex<Reads>,
     pub(super) counters: Counters,
@@ -73,8 +75,9 @@ pub(super) struct Shared {
     pub(super) opened: Opened,
     pub(super) population: Mutex<Population>,
     pub(super) checkpoint_wanted: Notify,
+    /// Notified when a checkpoint writes a partition, syncs or fails, and at shutdown.
     pub(super) checkpointed: Notify,
-    /// Held while a checkpoint runs, and by whatever must not run beside one.
+    /// Held during a checkpoint, and by any operation that must not run concurrently with a checkpoint.
     pub(super) checkpoint_gate: tokio::sync::Mutex<()>,
     pub(super) stop: CancellationToken,
 }
@@ -90,8 +93,8 @@ impl Shared {
         Ok((partition, cell))
     }
 
-    /// Runs `act` under the partition's lock, and updates the totals of the memory that records
-    /// take.
+    /// Runs `operation` while holding the partition's lock, and then updates the engine's totals of cached
+    /// and dirty bytes.
     pub(super) fn with<T>(&self, cell: &Cell, act: impl FnOnce(&mut PartitionState) -> T) -> T {
         let mut state = cell.state.lock();
         let before = state.bytes();
@@ -103,8 +106,9 @@ impl Shared {
         }
         account(&self.cache_bytes, before.0, after.0);
         let (dirty_before, dirty_after) = account(&self.dirty_bytes, before.1, after.1);
-        // Just before writers would have to wait for one: earlier, many large sessions that change all the time would be
-        // written again and again. Only who comes past this mark asks.
+        // Request a checkpoint just before writers would have to wait for one. An earlier checkpoint would
+        // repeatedly rewrite large sessions that change often. Only the write that crosses the threshold
+        // makes the request.
         let much = self.config.dirty_bytes_max() / 16 * 15;
         if dirty_before < much && dirty_after >= much {
             self.checkpoint_wanted.notify_one();
@@ -113,7 +117,7 @@ impl Shared {
     }
 }
 
-/// Gives the total before and after it.
+/// Adjusts `total` by the difference between `after` and `before`. Returns the old and the new total.
 fn account(total: &AtomicUsize, before: usize, after: usize) -> (usize, usize) {
     if after >= before {
         let total_before = total.fetch_add(after - before, Ordering::Relaxed);

@@ -1,10 +1,10 @@
-//! Figures for metrics.
+//! The engine's counters and gauges, which are exported as metrics.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::Engine;
 
-/// What has happened since the start.
+/// Event counters, which start at zero when the engine is opened.
 #[derive(Default)]
 pub(super) struct Counters {
     pub(super) refused_entries: AtomicU64,
@@ -15,40 +15,42 @@ pub(super) struct Counters {
     pub(super) expired_sessions: AtomicU64,
 }
 
-/// What the engine holds at one moment, for metrics.
+/// A snapshot of the engine's metrics.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct EngineStats {
-    /// Session records, in memory or on disk only.
+    /// The number of session records, whether in memory or only on disk.
     pub records: u64,
-    /// Records of which only fragments are held.
+    /// The number of records for which this node has only fragments, and not the full state.
     pub partial_records: u64,
-    /// Memory taken by cached records, in bytes.
+    /// The memory used by cached records, in bytes.
     pub cache_bytes: u64,
-    /// Memory taken by records that wait for their checkpoint, in bytes.
+    /// The memory used by records that are waiting for a checkpoint, in bytes.
     pub dirty_bytes: u64,
-    /// The log on disk, in bytes.
+    /// The size of the log on disk, in bytes.
     pub log_disk_bytes: u64,
-    /// Log entries that wait for the disk, in bytes.
+    /// The total size of the log entries that are not yet written to disk, in bytes.
     pub log_pending_bytes: u64,
-    /// Remote entries held back until their stamp is due, in bytes.
+    /// The total size of deferred writes (remote entries whose timestamps are too far in the future), in
+    /// bytes.
     pub held_bytes: u64,
-    /// Remote entries refused since the start.
+    /// The number of remote entries that were rejected since startup.
     pub refused_entries: u64,
-    /// Records found corrupt on this node's disk since the start.
+    /// The number of corrupt records that were found on this node's disk since startup.
     pub corrupt_records: u64,
-    /// Records read from the disk since the start.
+    /// The number of record reads from disk since startup.
     pub disk_reads: u64,
-    /// Writes that have waited for the replicas of this region since the start.
+    /// The number of writes since startup that were delayed because a replica in this region had fallen
+    /// behind.
     pub throttled_writes: u64,
-    /// Sessions that this node has ended for being idle since the start.
+    /// The number of idle sessions that this node has ended since startup.
     pub lapsed_sessions: u64,
-    /// Sessions that this node has removed at their absolute deadline since the start, though
-    /// neither a revocation nor the idle time-out had ended them.
+    /// The number of sessions that this node has removed at their absolute deadline since startup. It
+    /// excludes sessions that a revocation or the idle timeout had already ended.
     pub expired_sessions: u64,
 }
 
 impl Engine {
-    /// Figures for metrics.
+    /// Returns a snapshot of the engine's metrics.
     #[must_use]
     pub fn stats(&self) -> EngineStats {
         let shared = &self.shared;

@@ -30,7 +30,7 @@ impl Clock for TestClock {
     }
 }
 
-/// Disk work runs at once, so that a crash leaves nothing under way.
+/// A spawner that runs disk work inline, so that no I/O is in flight at a simulated crash.
 pub struct TestSpawn;
 
 impl Spawn for TestSpawn {
@@ -43,7 +43,7 @@ impl Spawn for TestSpawn {
     }
 }
 
-/// Disk work waits until it is told to run.
+/// A spawner that queues disk work until the test calls `run_queued`.
 #[derive(Default)]
 pub struct HeldSpawn(pub Mutex<Vec<Box<dyn FnOnce() + Send>>>);
 
@@ -119,7 +119,7 @@ pub fn pass(node: &Node, ms: u64) {
     node.clock.0.fetch_add(ms, Ordering::Relaxed);
 }
 
-/// Lets the engine remove what is over.
+/// Marks the engine's clock as trusted, so that the engine may delete expired records.
 pub fn agree(engine: &Engine) {
     engine.set_clock(ClockVerdict { state: ClockState::Alone, ..ClockVerdict::default() });
 }
@@ -156,17 +156,17 @@ pub fn synced() -> ExecuteOptions {
     ExecuteOptions { durability: Durability::Synced, ..ExecuteOptions::default() }
 }
 
-/// Of single records, with what is in each and nothing else.
+/// Returns the coverage for individual records that contain exactly the writes in `vector`.
 pub fn exactly(vector: VersionVector) -> Covered {
     Covered::EachRecord { whole: vector.clone(), seen: vector }
 }
 
-/// Of all records of a partition, with nothing in them beyond it.
+/// Returns the coverage for a complete partition transfer that contains exactly the writes in `vector`.
 pub fn all_of(vector: VersionVector) -> Covered {
     Covered::Partition { whole: vector.clone(), seen: vector }
 }
 
-/// With nothing ahead of what is held, and nothing for certain.
+/// Returns a coverage that guarantees no writes, and reports none ahead of the receiver.
 pub fn unknown() -> Covered {
     Covered::Unknown { seen: VersionVector::new() }
 }
@@ -204,7 +204,7 @@ pub async fn all_entries(engine: &Engine) -> Vec<LogEntry> {
 }
 
 impl Engine {
-    /// One page of one origin's entries. An error if the log is truncated.
+    /// Reads one page of an origin's log entries. Returns an error if the log no longer has them.
     pub async fn entries_after(
         &self,
         partition: Partition,

@@ -1,4 +1,5 @@
-//! The engine's background tasks: log writer, checkpoints, removal, deferred entries.
+//! The engine's background tasks, which write the log, run checkpoints, sweep records and apply deferred
+//! writes.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -13,11 +14,11 @@ use super::cleanup::schedule::SweepSchedule;
 use super::error::EngineError;
 use super::shared::Shared;
 
-/// How often entries from the future are looked at, in milliseconds.
+/// How often deferred writes are checked to see whether they can be applied, in milliseconds.
 const DEFERRED_INTERVAL_MS: u64 = 50;
 
 impl Engine {
-    /// Starts the workers. Call once, on the runtime that is to run them.
+    /// Starts the background workers. Call this once, on the runtime that should run them.
     pub fn start(&self) {
         let shared = &self.shared;
         shared.spawn("engine log", write_log(Arc::clone(shared)));
@@ -30,16 +31,16 @@ impl Engine {
         }
     }
 
-    /// Makes everything held so far survive a power loss, records taken over from
-    /// peers included: those are in no log block.
+    /// Runs a checkpoint, which makes all current state durable. That includes records merged from peers'
+    /// states, which are not in the log.
     ///
     /// # Errors
-    /// [`EngineError::Store`] if the disk fails.
+    /// Returns [`EngineError::Store`] if the disk fails.
     pub async fn persist(&self) -> Result<(), EngineError> {
         self.shared.checkpoint().await
     }
 
-    /// Writes and syncs everything, then stops the workers. Calls after it find the engine not ready.
+    /// Runs a final checkpoint and stops the workers. Later writes fail with a not-ready error.
     pub async fn shutdown(&self) {
         let shared = &self.shared;
         if let Err(error) = self.persist().await {
@@ -93,8 +94,10 @@ async fn write_log(shared: Arc<Shared>) {
     }
 }
 
-/// The outcome of work on the disk; none if it takes too long. The time is counted in parts, so that one
-/// in which the whole machine stood still is no more than one of them.
+/// Awaits `work`, and returns `None` if it takes longer than `timeout`.
+///
+/// The timeout is split into several sleeps. A pause of the whole machine therefore uses up only one of them,
+/// and is not mistaken for a disk failure.
 async fn in_time<T>(work: impl Future<Output = T>, timeout: Duration) -> Option<T> {
     const PARTS: u32 = 10;
     tokio::pin!(work);
@@ -117,6 +120,8 @@ async fn checkpoints(shared: Arc<Shared>) {
             () = shared.checkpoint_wanted.notified() => {}
             () = tokio::time::sleep(interval) => {
                 let trimmed = shared.trim_log().await;
+                // If trimming failed, run the checkpoint anyway, so that a disk failure takes the error path
+                // below.
                 if trimmed.is_ok() && !shared.is_worth_a_checkpoint(&mut pace) {
                     continue;
                 }
@@ -125,10 +130,12 @@ async fn checkpoints(shared: Arc<Shared>) {
         pace = shared.begins_anew();
         if let Err(error) = shared.checkpoint().await {
             sojourn_base::error!(%error, "checkpoint failed");
-            // Those who wait for it must see that the engine is not ready.
+            // Wake the writers that are waiting for this checkpoint, so that they see that the engine is not
+            // ready.
             shared.checkpointed.notify_waiters();
             return;
         }
+        // The checkpoint has unpinned the records that it wrote, so they can now be evicted.
         shared.evict();
         shared.recount_digests().await;
     }

@@ -4,23 +4,23 @@ use serde::{Deserialize, Serialize};
 
 use super::StoreError;
 
-/// How the disk is used.
+/// The settings for the database's page cache and compaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StoreConfig {
-    /// Memory for the database's own page cache, in bytes: 1 MiB or more, 8 MiB by default.
-    /// Small, because sessions have a cache of their own above it.
+    /// The size of the database's page cache, in bytes. The minimum is 1 MiB, and the default is 8 MiB. It
+    /// can be small because the engine has its own record cache.
     pub cache_bytes: u64,
-    /// Compaction starts when the disk holds more than this many times the live data: 1.5 or
-    /// more, 2.5 by default.
+    /// The ratio of disk usage to live data above which a compaction starts. The minimum is 1.5, and the
+    /// default is 2.5.
     pub compaction_ratio_max: f64,
-    /// No compaction while the disk holds less than this, in bytes: 64 MiB by default.
+    /// The disk usage below which no compaction starts, in bytes. The default is 64 MiB.
     pub compaction_bytes_min: u64,
-    /// How much one step of a compaction copies while writers wait, in bytes: 4 KiB to 64 MiB,
-    /// 64 KiB by default.
+    /// The number of bytes that one compaction step copies while writers wait. It ranges from 4 KiB to 64
+    /// MiB, and the default is 64 KiB.
     pub compaction_step_bytes: u64,
-    /// How often the need for a compaction is looked at, in milliseconds: 100 or more, 10 000 by
-    /// default.
+    /// How often to check whether a compaction is needed, in milliseconds. The minimum is 100, and the
+    /// default is 10,000.
     pub compaction_check_interval_ms: u64,
 }
 
@@ -37,7 +37,7 @@ impl Default for StoreConfig {
 }
 
 impl StoreConfig {
-    /// Says which setting is out of its range, and what the range is.
+    /// Checks that all settings are in range. The error names the invalid setting and its allowed range.
     pub fn validate(&self) -> Result<(), StoreError> {
         let refuse = |detail: String| Err(StoreError::Unusable { detail });
         if self.cache_bytes < 1 << 20 {

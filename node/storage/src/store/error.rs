@@ -1,35 +1,36 @@
-//! What can go wrong with a disk.
+//! The errors that store operations return.
 
-/// A failure of the store.
+/// The error of a store operation.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum StoreError {
-    /// The disk or file system refused.
+    /// An I/O operation failed.
     #[error("disk error while {doing}: {detail}")]
     Io {
-        /// What was being done.
+        /// The operation that failed, such as "reading" or "syncing".
         doing: &'static str,
-        /// What the system said.
+        /// The operating system's error message.
         detail: String,
     },
-    /// What was read is not what was written.
+    /// Stored data failed an integrity check.
     #[error("corrupt data in {place}: {detail}")]
     Corrupt {
-        /// Where.
+        /// A description of where the corrupt data is, such as "log block 7".
         place: String,
-        /// How it was noticed.
+        /// A description of the check that failed.
         detail: String,
     },
-    /// The directory belongs to another node, cluster, version or process.
+    /// The data directory cannot be used, for example because it belongs to another node, cluster, release or
+    /// process.
     #[error("cannot use this data directory: {detail}")]
     Unusable {
-        /// Why.
+        /// The reason why the directory cannot be used.
         detail: String,
     },
 }
 
 impl StoreError {
-    /// Whether the disk has failed, so that nobody knows what it keeps of the next write. A damaged value is no such
-    /// failure: it says nothing of others.
+    /// Returns whether the disk has failed, so that further writes cannot be trusted. A corrupt value does
+    /// not count, because it implies nothing about other values.
     #[must_use]
     pub fn is_of_disk(&self) -> bool {
         !matches!(self, Self::Corrupt { .. })

@@ -1,4 +1,4 @@
-//! What the files of a store have in common.
+//! File I/O helpers that the store implementations share.
 
 use std::fs::File;
 use std::io::{ErrorKind, IoSlice, Write};
@@ -6,19 +6,19 @@ use std::path::Path;
 
 use super::StoreError;
 
-/// Says what was being done when the system refused.
+/// Returns a function that converts an I/O error into a `StoreError` that names the failed `operation`.
 pub(super) fn io(doing: &'static str) -> impl Fn(std::io::Error) -> StoreError {
     move |error| StoreError::Io { doing, detail: error.to_string() }
 }
 
-/// Makes the names in a directory survive a power loss.
+/// Syncs a directory, so that files created, renamed or deleted in it stay that way after a power loss.
 pub(super) fn sync_directory(path: &Path) -> std::io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// As `Write::write_all_vectored`, which stable Rust lacks.
+/// Writes all of `parts` to `out`. This replaces `Write::write_all_vectored`, which is not in stable Rust.
 pub(super) fn write_all_vectored(mut out: impl Write, mut parts: &mut [IoSlice<'_>]) -> std::io::Result<()> {
-    // Passes over empty parts at the front: a call that writes nothing means a full file.
+    // Skip leading empty slices. Otherwise, a write of zero bytes would be mistaken for a full file.
     IoSlice::advance_slices(&mut parts, 0);
     while !parts.is_empty() {
         match out.write_vectored(parts) {
@@ -37,7 +37,7 @@ mod tests {
 
     use super::*;
 
-    /// Takes so many bytes at each call, and is interrupted in the place of none.
+    /// A writer that accepts a scripted number of bytes per call. A step of 0 returns `Interrupted` instead.
     struct Slow<Steps>(Vec<u8>, Steps);
 
     impl<Steps: Iterator<Item = usize>> Write for Slow<Steps> {

@@ -1,16 +1,16 @@
-//! Which releases may open a data directory.
+//! Checks the data format version, which determines the releases that can open a data directory.
 
 use super::keys::{FORMAT_VERSION, FormatVersion, MetaValue};
 use super::{Batch, Store, StoreError};
 
-/// The format of data that names none: the first releases named none.
+/// The format of a data directory that has no stored version, as written by the first releases.
 const UNNAMED: u32 = 1;
 
-/// Refuses the data of a newer release before anything of it is changed, and marks older data with the
-/// format of this one.
+/// Checks that this release supports the store's data format, and marks older data with the current format
+/// version. Data from a newer release is rejected without being modified.
 ///
 /// # Errors
-/// The data is of a newer format, or the disk fails.
+/// Fails if the data has a newer format, or if the disk fails.
 pub fn claim_format(store: &dyn Store) -> Result<(), StoreError> {
     let FormatVersion(found) = FormatVersion::get(store)?.unwrap_or(FormatVersion(UNNAMED));
     if found > FORMAT_VERSION {

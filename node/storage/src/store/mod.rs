@@ -1,4 +1,5 @@
-//! Makes sessions last: atomic batches over named trees behind one trait.
+//! Persistent storage: the `Store` trait, which applies atomic batches to named trees, and its
+//! implementations.
 
 mod config;
 mod error;
@@ -20,22 +21,23 @@ pub use sealed::{DiskKeys, SealedStore};
 pub use sim_store::{Crash, SimDisk, SimStore};
 pub use sled_store::{Progress, SledStore, StoreUsage, should_compact};
 
-/// A named tree: an ordered map from bytes to bytes.
+/// Identifies one of the store's trees. Each tree is an ordered map from byte keys to byte values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Tree {
-    /// Identity of the disk, incarnation, versions. Never sealed.
+    /// The disk's identity, the incarnation and format versions. This tree is never encrypted.
     Meta = 1,
-    /// Blocks of the replication log, by [`keys::BlockKey`]. It lies apart from the other trees: a batch names the
-    /// log alone or not at all.
+    /// The blocks of the replication log, keyed by [`keys::BlockKey`]. The log is stored separately, so a
+    /// batch cannot change both the log and another tree.
     Log = 2,
-    /// Session records, by partition and key.
+    /// Session records, keyed by partition and session key.
     Records = 3,
-    /// Version vectors, digests and checkpoint position, by partition.
+    /// Each partition's checkpoint metadata, such as its version vector and digest.
     Partitions = 4,
     /// Raft's log, vote and state machine.
     Raft = 5,
-    /// What has changed in large records since [`Self::Records`] took them whole, by partition and key.
+    /// The changes to large records since their full copies were written to [`Self::Records`], keyed by
+    /// partition and session key.
     Deltas = 6,
 }
 
@@ -44,31 +46,31 @@ impl Tree {
         [Self::Meta, Self::Log, Self::Records, Self::Partitions, Self::Raft, Self::Deltas];
 }
 
-/// One change; a `None` removes the key.
+/// One change in a batch, as `(tree, key, value)`. A value of `None` removes the key.
 pub type Change = (Tree, Vec<u8>, Option<Vec<u8>>);
 
-/// Changes that are applied together or not at all.
+/// A list of changes that are applied atomically.
 #[derive(Debug, Default, Clone)]
 pub struct Batch {
-    /// In order.
+    /// The changes, in the order in which they are applied.
     pub changes: Vec<Change>,
 }
 
 impl Batch {
-    /// Adds a write.
+    /// Adds a change that sets `key` in `tree` to `value`.
     pub fn put(&mut self, tree: Tree, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) {
         self.changes.push((tree, key.into(), Some(value.into())));
     }
 
-    /// Adds a removal.
+    /// Adds a change that removes `key` from `tree`.
     pub fn remove(&mut self, tree: Tree, key: impl Into<Vec<u8>>) {
         self.changes.push((tree, key.into(), None));
     }
 
-    /// Whether it is a batch of the log.
+    /// Returns whether this batch changes the log.
     ///
     /// # Errors
-    /// It names the log and another tree.
+    /// Fails if the batch changes both the log and another tree.
     fn is_of_log(&self) -> Result<bool, StoreError> {
         let of_log = self.changes.iter().filter(|(tree, ..)| *tree == Tree::Log).count();
         if of_log > 0 && of_log < self.changes.len() {
@@ -79,52 +81,53 @@ impl Batch {
     }
 }
 
-/// One entry of a scan.
+/// A key and its value, as returned by a scan.
 pub type Entry = (Vec<u8>, Vec<u8>);
 
-/// A node's disk. Calls may wait for it: not for the hot path of a request.
+/// A node's persistent key-value storage. Methods may block on disk I/O, so keep them off a request's hot
+/// path.
 ///
-/// After `apply` returns, reads see the batch; after a later `sync` returns, no
-/// crash loses it. A crash before may lose whole batches, the newest first,
-/// never a part of one.
+/// Once `apply` returns, reads see the batch. Once a later `sync` returns, the batch survives a crash. An
+/// earlier crash may lose whole batches, newest first, but never part of a batch.
 ///
-/// The log has a `sync_log` of its own. A crash before it may lose the newest changes of
-/// the log, whatever it leaves of other trees.
+/// The log is synced separately, with `sync_log`. A crash before that sync may lose the newest log changes,
+/// independently of the other trees.
 ///
-/// Within a batch the last change of a key wins. A scan sees each batch at each
-/// key whole, but may see one applied meanwhile at its later keys only.
+/// Within a batch, the last change to a key wins. A scan is not a snapshot: each value is complete, but a
+/// concurrent batch may be visible only at the later keys.
 ///
-/// A failed write or sync leaves the disk in an unknown state (after a failed
-/// sync, a later one proves nothing), so everything but reading may fail from
-/// then on until the store is opened again. The caller should stop.
+/// A failed write or sync leaves the disk in an unknown state, and a later successful sync proves nothing.
+/// Every operation except reads may then fail until the store is reopened, and the caller should stop
+/// writing.
 pub trait Store: Send + Sync + 'static {
-    /// The value at a key.
+    /// Returns the value of `key` in `tree`, or `None` if the key does not exist.
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
 
     /// Applies a batch atomically.
     fn apply(&self, batch: Batch) -> Result<(), StoreError>;
 
-    /// At most `items_max` entries with `from <= key < to`, ascending.
+    /// Returns up to `items_max` entries with `from <= key < to`, in ascending key order.
     fn scan(&self, tree: Tree, from: &[u8], to: &[u8], items_max: usize) -> Result<Vec<Entry>, StoreError>;
 
-    /// The last entry with `key < to`.
+    /// Returns the last entry with `key < to`.
     fn last_before(&self, tree: Tree, to: &[u8]) -> Result<Option<Entry>, StoreError>;
 
-    /// Makes everything applied so far survive a power loss, except for the log.
+    /// Makes all applied batches durable, except those that change the log.
     fn sync(&self) -> Result<(), StoreError>;
 
-    /// Makes everything applied so far to the log survive a power loss.
+    /// Makes all applied log batches durable.
     fn sync_log(&self) -> Result<(), StoreError>;
 
-    /// Bytes taken on disk.
+    /// Returns the disk space that the store uses, in bytes.
     fn disk_bytes(&self) -> Result<u64, StoreError>;
 
-    /// Bytes that the disk still takes; `None` if it cannot fill up.
+    /// Returns the free disk space in bytes, or `None` if the store has no space limit.
     fn free_bytes(&self) -> Result<Option<u64>, StoreError> {
         Ok(None)
     }
 
-    /// How often it has given disk space back since it was opened, where it does so by itself.
+    /// Returns the number of compactions since the store was opened. This is 0 for stores that do not
+    /// compact.
     fn compactions(&self) -> u64 {
         0
     }

@@ -1,5 +1,5 @@
-//! A disk in memory for simulations: what is live and what is durable are kept
-//! apart, and it fails when told to.
+//! An in-memory disk for simulations. It tracks visible and durable data separately, and supports fault
+//! injection.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -13,38 +13,41 @@ use super::{Batch, Change, Entry, Store, StoreError, Tree};
 
 type Contents = BTreeMap<(Tree, Vec<u8>), Vec<u8>>;
 
-/// The disk of a simulated node: it outlives the node's crashes, and is the
-/// handle by which a test breaks it. Clones are the same disk.
+/// The disk of a simulated node. It survives the node's crashes, and tests use it to inject faults. Clones
+/// refer to the same disk.
 #[derive(Clone, Default)]
 pub struct SimDisk {
     state: Arc<Mutex<State>>,
 }
 
-/// One opening of a [`SimDisk`]; the next opening or a crash ends it.
+/// An open handle to a [`SimDisk`]. It becomes invalid when the disk crashes or is opened again.
 pub struct SimStore {
     disk: SimDisk,
     opening: u64,
 }
 
-/// How much of what was not synced a crash leaves.
+/// The kind of a simulated crash, which determines how much unsynced data survives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Crash {
-    /// Nothing.
+    /// All unsynced data is lost.
     Clean,
-    /// The oldest batches and the oldest changes of the log, as many as the seed says: maybe none, maybe all.
+    /// A random prefix of the unsynced batches survives, as does a random prefix of the unsynced log changes.
+    /// Each prefix can range from nothing to everything.
     Torn {
-        /// Draws how many.
+        /// The random seed that determines how much survives.
         seed: u64,
     },
 }
 
 #[derive(Default)]
 struct State {
+    /// The data that reads see, including unsynced changes.
     live: Contents,
     durable: Contents,
     unsynced: Vec<Batch>,
-    /// Changes of the log, which lies apart.
+    /// The unsynced changes to the log, which is synced separately from the other trees.
     unsynced_log: Vec<Change>,
+    /// A counter that every open and crash increments, which invalidates older handles.
     opening: u64,
     failed: Option<StoreError>,
     faults: Faults,
@@ -58,13 +61,13 @@ struct Faults {
 }
 
 impl SimDisk {
-    /// An empty disk.
+    /// Creates an empty disk.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Starts using the disk; an earlier opening fails from now on.
+    /// Opens the disk. Operations on earlier handles fail from now on.
     #[must_use]
     pub fn open(&self) -> SimStore {
         let mut state = self.state.lock();
@@ -73,7 +76,8 @@ impl SimDisk {
         SimStore { disk: self.clone(), opening: state.opening }
     }
 
-    /// Cuts the power: unsynced batches are lost whole, the newest first, and so are unsynced changes of the log.
+    /// Simulates a power loss. Unsynced batches and log changes are lost, newest first, and a batch is never
+    /// partly kept.
     pub fn crash(&self, crash: Crash) {
         let mut state = self.state.lock();
         let (unsynced, log) = (std::mem::take(&mut state.unsynced), std::mem::take(&mut state.unsynced_log));
@@ -91,24 +95,25 @@ impl SimDisk {
         state.opening += 1;
     }
 
-    /// The next sync fails, and with it everything until the disk is opened again;
-    /// a crash before forgets it.
+    /// Makes the next sync fail, along with all later writes and syncs until the disk is reopened. A crash
+    /// before that sync cancels the fault.
     pub fn fail_next_sync(&self) {
         self.state.lock().faults.fail_next_sync = true;
     }
 
-    /// Whether every read and write fails.
+    /// Sets whether all reads and writes fail.
     pub fn set_failing(&self, failing: bool) {
         self.state.lock().faults.reads_and_writes_fail = failing;
     }
 
-    /// Refuses batches that would make the disk larger than this; none lifts the limit.
+    /// Sets the disk's capacity in bytes. Batches that would exceed it are rejected. `None` removes the
+    /// limit.
     pub fn set_bytes_max(&self, bytes_max: Option<u64>) {
         self.state.lock().faults.bytes_max = bytes_max;
     }
 
-    /// Flips one bit (counted from the first, modulo its length) of a value at rest.
-    /// Says whether there was one to flip.
+    /// Flips one bit of a stored value. The index `bit` wraps around at the value's length. Returns false if
+    /// the value is missing or empty.
     pub fn flip_bit(&self, tree: Tree, key: &[u8], bit: usize) -> bool {
         let mut state = self.state.lock();
         let at = (tree, key.to_vec());
@@ -116,7 +121,8 @@ impl SimDisk {
         flip(&mut state.durable, &at, bit) || flipped
     }
 
-    /// Another disk with what this one holds now, all of it durable: a backup, or a clone.
+    /// Returns an independent copy of the disk's current contents, like a disk snapshot. All data in the copy
+    /// is durable.
     #[must_use]
     pub fn copy(&self) -> Self {
         let live = self.state.lock().live.clone();
@@ -124,7 +130,7 @@ impl SimDisk {
         Self { state: Arc::new(Mutex::new(state)) }
     }
 
-    /// A copy of this disk in which one tree is as it stands on another disk.
+    /// Returns a copy of this disk in which `tree` is replaced with its contents on `other`.
     #[must_use]
     pub fn copy_with(&self, tree: Tree, other: &Self) -> Self {
         let copy = self.copy();
@@ -138,7 +144,7 @@ impl SimDisk {
         copy
     }
 
-    /// The keys of a tree that have a value now, in order.
+    /// Returns the keys that currently exist in `tree`, in ascending order.
     #[must_use]
     pub fn keys(&self, tree: Tree) -> Vec<Vec<u8>> {
         let state = self.state.lock();
@@ -146,13 +152,13 @@ impl SimDisk {
         of_tree.map(|((_, key), _)| key.clone()).collect()
     }
 
-    /// What the disk holds now, in bytes.
+    /// Returns the total size of the disk's keys and values, in bytes.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         bytes(&self.state.lock().live)
     }
 
-    /// Batches, and changes of the log, that a crash now may lose.
+    /// Returns the number of unsynced batches plus unsynced log changes, all of which a crash could lose.
     #[must_use]
     pub fn unsynced_batches(&self) -> usize {
         let state = self.state.lock();
@@ -161,6 +167,7 @@ impl SimDisk {
 }
 
 impl SimStore {
+    /// Runs `use_disk` on the disk's state, unless this handle is stale or an I/O fault is injected.
     fn with<T>(
         &self,
         doing: &'static str,

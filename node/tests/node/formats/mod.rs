@@ -1,16 +1,17 @@
-//! Data of every earlier format opens whole in this release.
+//! Tests that this release opens data in every earlier format without loss.
 //!
 //! | format | written by a build of | then the node was |
 //! |---|---|---|
 //! | 1 | 087393f | stopped |
-//! | 2 | cb2038a | killed: the last changes are in the log alone, which lies in the database |
+//! | 2 | cb2038a | killed, so the last changes are only in the log, which this format stores in the database |
 //! | 3 | 8045410 | killed |
-//! | 4 | 8045410, with a key of its own of 32 bytes 0x0d for the disk of format 3 | killed |
+//! | 4 | 8045410, from format 3 data, with a disk key of 32 bytes 0x0d | killed |
 //! | 5 | 17293d7, through its Redis port; see `redis_keys` | killed |
 //! | 6 | 39dc828 | killed |
 //!
-//! `data.tar.gz` is the data directory of the node eu-1 of `sojourn up --regions eu --nodes 1`, with a
-//! cluster key of 32 bytes 0x5a. `sessions.json` says what was made in it, and when.
+//! Each `data.tar.gz` is the data directory of node eu-1 from `sojourn up --regions eu --nodes 1`, with a
+//! cluster key of 32 bytes 0x5a. `sessions.json` lists the sessions created in it, and the time at which the
+//! node stopped.
 
 mod redis_keys;
 
@@ -29,19 +30,21 @@ use tonic::Code;
 
 use crate::support::nodes::{World, assert_refused, end_equal, set, settled, text};
 
-/// What the old release was asked to keep.
+/// The contents of a fixture's `sessions.json`: the sessions that the old release created.
 #[derive(Deserialize)]
 struct Made {
-    /// When it had been stopped, at most a minute later, in milliseconds since the Unix epoch.
+    /// A time at most one minute after the old node stopped, in milliseconds since the Unix epoch.
     stopped_at_ms: u64,
-    /// By ada, with all that a session can hold.
+    /// The ID of a session of the user `ada` that uses every kind of session content.
     rich: String,
-    /// The newest id of a session that was rotated, and its first id.
+    /// The current ID and the original ID of a rotated session, in that order.
     rotated: [String; 2],
+    /// The ID of a revoked session.
     revoked: String,
 }
 
-/// Goes on from when the old release was stopped, or its sessions would have expired by now.
+/// A clock that resumes at the time when the fixture's node stopped. With the real time, the fixture's
+/// sessions would have expired.
 struct Since {
     stopped_at_ms: u64,
     clock: SystemClock,
@@ -86,7 +89,8 @@ fn fixture(format: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/node/formats").join(format)
 }
 
-/// A world whose first node has the data of a format, and a clock that resumes when that node stopped.
+/// Unpacks a format's fixture as the first node's data. Returns the cluster and an environment whose clock
+/// resumes at `stopped_at_ms`.
 fn restore(format: &str, stopped_at_ms: u64) -> (World, Environment) {
     let world = World::new(&[("eu", "eu-1"), ("eu", "eu-2")]);
     let archive = fixture(format).join("data.tar.gz");
@@ -96,7 +100,7 @@ fn restore(format: &str, stopped_at_ms: u64) -> (World, Environment) {
     (world, Environment { clock, ..Environment::real() })
 }
 
-/// Restores a fixture that has a `sessions.json`.
+/// Restores a fixture and also returns the sessions listed in its `sessions.json`.
 fn unpacked(format: &str) -> (World, Made, Environment) {
     let made: Made =
         serde_json::from_slice(&fs::read(fixture(format).join("sessions.json")).unwrap()).unwrap();
@@ -132,7 +136,7 @@ async fn a_cluster_of_format_1_takes_up_each_guard_and_never_stops() {
     let mut made_meanwhile = Vec::new();
     for (step, index) in (1..=5).flat_map(|step| [(step, 0), (step, 1)]) {
         nodes.remove(index).stop().await;
-        // The other one goes on.
+        // The other node keeps serving requests.
         let serving = &nodes[0];
         made_meanwhile.push(serving.create().await.session_id);
         for id in made_meanwhile.iter().chain([&made.rich, &made.rotated[0]]) {

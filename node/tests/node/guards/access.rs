@@ -1,4 +1,4 @@
-//! Who may do what, on every path.
+//! Tests authentication, grants, client limits and auditing on every access path.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,8 @@ use crate::access::call;
 use crate::redis::{Redis, listening};
 use crate::support::nodes::{World, free_address, until};
 
-/// A probe for each path of a guard, with its stream open.
+/// Opens a probe for each path that `guard` applies to, and asserts that each is served. This also opens any
+/// streams.
 async fn served(lab: &Lab, guard: Guard) -> Vec<Probe<'_>> {
     let mut probes = Vec::new();
     for path in guard.paths() {
@@ -87,10 +88,11 @@ async fn messages_and_key_events_stay_in_their_namespace_across_nodes() {
     };
     for address in &addresses {
         let mut publisher = connect(&addresses[0], ADMIN).await;
-        // It stays in database 0, as many client libraries do.
+        // The subscriber stays in database 0, as many client libraries do.
         let mut subscriber = connect(address, "tenant").await;
         subscriber.assert_all(&[("PSUBSCRIBE *", "psubscribe * 1")]).await;
-        // A node forwards messages only once it has heard of the subscriber. Messages keep their order.
+        // A node forwards messages only after it learns of the subscriber, so publish in a loop. Messages
+        // keep their order, so a leak would show up among them.
         let publish = until("a message arrives", async || {
             for command in [
                 "SELECT 0",
@@ -137,7 +139,7 @@ async fn removing_a_grant_reaches_open_connections_and_streams() {
 async fn a_revoked_certificate_or_changed_password_ends_open_connections_on_every_path() {
     let lab = Lab::start(&usual_grants()).await;
     let mut probes = served(&lab, Guard::CredentialRevocation).await;
-    // The new list is appended to the old one.
+    // The new CRL is appended to the old one in the same file.
     let authority = lab.daemon.world.authority();
     let lists = authority.revocation_list(&[]) + &authority.revocation_list(&PATHS.map(Path::serial));
     let users = PATHS.map(Path::user);

@@ -1,4 +1,4 @@
-//! A node process with every port and every guard enabled.
+//! The fixture for the guard tests: a node process with every port and every security control enabled.
 
 use std::fs::File;
 use std::path::PathBuf;
@@ -12,11 +12,11 @@ use crate::redis::Redis;
 use crate::support::daemon::{Daemon, Running, ask};
 use crate::support::nodes::{TestNode, free_address, until};
 
-/// The namespace of the users under test, which is that of database 0.
+/// The namespace that the test users are granted. It corresponds to Redis database 0.
 pub(super) const OWN: &str = "redis";
-/// That of database 1.
+/// Another tenant's namespace. It corresponds to Redis database 1.
 pub(super) const FOREIGN: &str = "redis.1";
-/// May do everything.
+/// The client that has every role in every namespace.
 pub(super) const ADMIN: &str = "shop";
 pub(super) const PASSWORD: &str = "correct horse battery";
 
@@ -30,7 +30,8 @@ pub(super) struct Lab {
 }
 
 impl Path {
-    /// Each path has its own user, so that the limits of one do not affect the next.
+    /// Returns the user name for this path. Each path has its own user, so that one path's limits do not
+    /// affect another.
     pub(super) fn user(self) -> String {
         format!("{self:?}").to_lowercase()
     }
@@ -40,7 +41,8 @@ impl Path {
         format!("sojourn://dev/{}/{}", if is_node { "node/us" } else { "client" }, self.user())
     }
 
-    /// That of the outbound link is the serial number of the node itself.
+    /// Returns the serial number of this path's certificate. For the outbound link, that is the node's own
+    /// certificate.
     pub(super) fn serial(self) -> u64 {
         self as u64 + 1
     }
@@ -50,7 +52,7 @@ pub(super) fn grant(client: &str, namespace: &str, roles: &str) -> String {
     format!("[[grant]]\nclient = '{client}'\nnamespaces = ['{namespace}']\nroles = [{roles}]\n")
 }
 
-/// For the user of each path.
+/// Returns a grants file that gives each path's user the `app` and `watch` roles in `OWN_NAMESPACE`.
 pub(super) fn usual_grants() -> String {
     PATHS.map(|path| grant(&path.user(), OWN, "'app', 'watch'")).concat()
 }
@@ -60,7 +62,8 @@ impl Lab {
         Self::start_with(grants, "metrics_need_login = true", "true").await
     }
 
-    /// `api` is more configuration for that section; `limit` is a shell command such as `ulimit`.
+    /// Starts the node with `api_config` added to its `[api]` section. `setup_command` is a shell command
+    /// that runs first, such as `ulimit`.
     pub(super) async fn start_with(grants: &str, api: &str, limit: &str) -> Self {
         let files = tempfile::tempdir().unwrap();
         let file = |name: &str| files.path().join(name).display().to_string();
@@ -113,7 +116,7 @@ impl Lab {
         self.files.path().join(name)
     }
 
-    /// Replaces files, and has the node reload them.
+    /// Atomically replaces the named files, and sends SIGHUP so that the node reloads them.
     pub(super) fn reload(&self, files: &[(&str, &str)]) {
         for (name, content) in files {
             std::fs::write(self.file("new"), content).unwrap();

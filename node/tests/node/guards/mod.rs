@@ -1,11 +1,11 @@
-//! Every guard on every path, against real processes.
+//! Tests every security control ("guard") on every access path into a real node process.
 //!
-//! | part | job |
+//! | module | purpose |
 //! |---|---|
-//! | `table` | which guard applies to which path, and why the others do not |
-//! | `access`, `overload` | one test for each guard, which runs on all of its paths |
-//! | `requests` | the same for each RPC and each Redis command |
-//! | `lab`, `probe` | a node with every port open, and a client for each path |
+//! | `table` | Lists which guards apply to which paths, with a reason for each exemption. |
+//! | `access`, `overload` | Contain one test per guard, which runs on all of the guard's paths. |
+//! | `requests` | Checks the guards for each RPC and each Redis command. |
+//! | `fixture`, `probe` | Provide a node with every port open, and a client for each path. |
 
 mod access;
 mod lab;

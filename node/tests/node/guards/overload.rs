@@ -1,4 +1,5 @@
-//! No client can take a node down. The node runs under a cap, and a bystander's requests must keep succeeding.
+//! Tests that no client can overload a node. The node runs under a resource limit, and another client's
+//! requests must keep succeeding.
 
 use std::cell::Cell;
 
@@ -17,19 +18,20 @@ use crate::access::Raw;
 use crate::support::daemon::ask;
 use crate::support::nodes::{set, text, until};
 
-/// 1.5 GiB of address space.
+/// A shell command that limits the node to 1.5 GiB of address space.
 const MEMORY_CAP: &str = "ulimit -v 1572864";
 const EVICTED: &str = "closed a client connection that exceeded the buffer limit";
 const BACKTRACKING: &str = "('a'):rep(60):find(('a*'):rep(12) .. 'b')";
 const TIMED_OUT: &str = "may run for at most";
 
-/// Overloads a node while another user reads, writes and runs scripts. `overload` sees how many rounds that user has done.
+/// Runs `overload` while a well-behaved bystander client reads, writes and runs scripts. `overload` receives
+/// the number of rounds that the bystander has completed.
 async fn beside_a_bystander(lab: &Lab, overload: impl AsyncFnOnce(&Cell<u64>)) {
     let rounds = Cell::new(0);
     let is_over = Cell::new(false);
     let bystander = async {
         let mut redis = lab.redis_as(ADMIN).await;
-        // The last round starts after the overload.
+        // The last round starts after the overload has ended.
         let mut is_last = false;
         while !is_last {
             is_last = is_over.get();
@@ -72,7 +74,7 @@ async fn no_path_lets_a_client_exhaust_the_memory() {
     }
 }
 
-/// Opens streams with one large message each, until the node closes the connection.
+/// Opens streams that send one large message each, until the node closes the connection.
 async fn open_streams_until_evicted(lab: &Lab, path: Path, method: &'static str, message: Vec<u8>) {
     let is_pipeline = path == Path::Pipeline;
     let mut grpc = Grpc::new(lab.daemon.world.channel_as(0, &path.user()));
@@ -88,7 +90,8 @@ async fn open_streams_until_evicted(lab: &Lab, path: Path, method: &'static str,
         }
         streams.push(stream);
     }
-    // The flow control window was full before this one.
+    // Pick a stream that was opened after the flow-control window filled up, so that its response is still
+    // pending.
     let mut unread = streams.swap_remove(20).unwrap().into_inner();
     until("the connection is closed", async || unread.message().await.is_err()).await;
 }
@@ -170,7 +173,7 @@ async fn run_hostile_scripts(lab: &Lab, rounds: &Cell<u64>) {
     redis.assert_all(&[("EXISTS key", "0"), ("EVAL \"return #(''):rep(2^31 - 1)\" 0", "0")]).await;
     assert!(redis.ask("EVAL \"('a'):rep(3e5):find(('a?'):rep(3e5))\" 0").await.contains("too complex"));
 
-    // More slow scripts than the node has worker threads, or slots for their user.
+    // Run more slow scripts than the node has worker threads, and more than one user may run concurrently.
     let mut clients = join_all((0..6).map(|_| lab.redis_as("script"))).await;
     let before = rounds.get();
     for reply in join_all(clients.iter_mut().map(|client| client.call(&["EVAL", BACKTRACKING, "0"]))).await {

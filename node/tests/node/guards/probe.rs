@@ -1,4 +1,4 @@
-//! A client for each path, behind one interface.
+//! Test clients for all access paths, behind one common interface.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -29,21 +29,21 @@ type Page = Lines<BufReader<TcpStream>>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Served,
-    /// For lack of a grant.
+    /// The request was denied because the client lacks a grant.
     Denied,
     Throttled,
-    /// Not logged in, or not connected.
+    /// Authentication failed, or the connection was refused or closed.
     Rejected,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Credentials {
     Valid,
-    /// A wrong password, or a certificate of another CA.
+    /// A wrong password, or a certificate from another CA.
     Wrong,
 }
 
-/// One connection, or one login.
+/// A test client that uses one access path, with a single connection or login.
 pub(super) struct Probe<'a> {
     lab: &'a Lab,
     pub(super) path: Path,
@@ -54,13 +54,13 @@ enum State {
     Grpc(Channel),
     Pipeline(Channel, Option<PipelineStream>),
     Feed(Channel, Option<Streaming<feed::WatchEvents>>),
-    /// The dialer that nodes use, with the files that it reloads.
+    /// A node-to-node channel, with its TLS configuration and the files to reload it from.
     Link(Channel, NodeTls, TlsFiles),
-    /// With whether it has subscribed.
+    /// A Redis connection, and whether it has subscribed to messages.
     Redis(Redis, bool),
-    /// The password.
+    /// The password that is sent with each HTTP request.
     Http(&'static str),
-    /// The cookie, and the stream of an open page.
+    /// The console's login cookie, and its event stream once opened.
     Console(String, Option<Page>),
 }
 
@@ -100,14 +100,15 @@ impl<'a> Probe<'a> {
         Self { lab, path, state }
     }
 
-    /// What a node does on SIGHUP, for the dialer that this probe is.
+    /// Reloads the TLS files of a node-to-node probe, as a node does on SIGHUP. Does nothing for other
+    /// probes.
     pub(super) fn reload(&self) {
         if let State::Link(_, tls, files) = &self.state {
             tls.renew(&load(files, self.path));
         }
     }
 
-    /// Sends one request about a namespace.
+    /// Sends one request for `namespace` and classifies the response.
     pub(super) async fn request(&mut self, namespace: &str) -> Outcome {
         let database = if namespace == OWN { "0" } else { "1" };
         match &mut self.state {
@@ -146,7 +147,8 @@ impl<'a> Probe<'a> {
         }
     }
 
-    /// Whether data flows. Paths with streams open one at the first call, and never another.
+    /// Returns whether the node still serves this probe. Streaming paths open their stream on the first call
+    /// and never reopen it.
     pub(super) async fn is_served(&mut self) -> bool {
         match &mut self.state {
             State::Feed(channel, stream) => {
@@ -249,7 +251,7 @@ pub(super) fn post_to_console(lab: &Lab, action: &str, headers: &str, body: &str
     send(&lab.http, &head, body).unwrap_or_default()
 }
 
-/// The stream that the console's page follows.
+/// Opens the server-sent event stream that the console page subscribes to.
 pub(super) async fn open_page(lab: &Lab, cookie: &str) -> Page {
     let mut stream = TcpStream::connect(&lab.http).await.unwrap();
     let request = format!(
@@ -272,7 +274,7 @@ fn of_reason(reason: &str) -> Outcome {
     match reason {
         "NOT_GRANTED" => Outcome::Denied,
         "TOO_MANY_CALLS" => Outcome::Throttled,
-        // The transport has failed.
+        // An error without a reason is a transport failure.
         "" => Outcome::Rejected,
         _ => Outcome::Served,
     }

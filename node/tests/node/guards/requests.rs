@@ -1,4 +1,5 @@
-//! The guards of each RPC and each Redis command. One without a row here, or in the node's table of roles, fails a test.
+//! Tests the guards on every RPC and Redis command. A test fails if an RPC is missing from the node's role
+//! table, or a command from the tables here.
 
 use std::collections::BTreeSet;
 
@@ -12,13 +13,14 @@ use crate::access::{call, reason};
 use crate::redis::Redis;
 use crate::support::nodes::until;
 
-/// The methods that are not rate-limited, besides those of operators, and why.
+/// The RPCs that are exempt from rate limiting, each with the reason. Operator RPCs are exempt too.
 const UNLIMITED_METHODS: [(&str, &str); 2] = [
     ("/Pipeline", "each request on it counts"),
     ("Layout", "client libraries need the layout to route requests at all"),
 ];
 
-/// Each command, by the role that it needs. Its arguments are filled in unless they are given.
+/// The Redis commands that require each role. The test adds placeholder arguments to commands listed without
+/// them.
 const COMMANDS: [(Role, &str); 4] = [
     (
         Role::Read,
@@ -38,7 +40,7 @@ const COMMANDS: [(Role, &str); 4] = [
 
 const BEFORE_LOGIN: &str = "AUTH,HELLO,QUIT,RESET";
 
-/// The commands that need no role, and why.
+/// The Redis commands that require no role, each group with the reason.
 const COMMANDS_WITHOUT_ROLE: [(&str, &str); 4] = [
     (BEFORE_LOGIN, "they log in and out"),
     ("MULTI,EXEC,DISCARD", "each queued command is checked"),
@@ -75,14 +77,14 @@ async fn every_rpc_is_checked_for_its_grant_and_its_rate() {
             assert_eq!(of_status(call(&tenant, path, OWN).await), Outcome::Denied, "{path}");
         }
         if *role != Some(Role::Operate) && !UNLIMITED_METHODS.iter().any(|(part, _)| path.contains(part)) {
-            // The namespace is the first field only of the requests that have one.
+            // Send no namespace to RPCs that need no role, because their first field is something else.
             let namespace = if role.is_some() { OWN } else { "" };
             until(path, async || of_status(call(&slow, path, namespace).await) == Outcome::Throttled).await;
         }
     }
 }
 
-/// A command with as many arguments as it needs.
+/// Splits `command` into its parts, and pads it with placeholder arguments up to its arity.
 async fn with_arguments(admin: &mut Redis, command: &'static str) -> Vec<&'static str> {
     let mut parts: Vec<&str> = command.split(' ').collect();
     let info = admin.ask(&format!("COMMAND INFO {}", parts[0])).await;
@@ -129,7 +131,7 @@ async fn every_redis_command_is_checked_for_its_login_its_grant_and_its_rate() {
         if role == Role::Export {
             lab.until_audited(&[("client", ADMIN), ("method", parts[0]), ("outcome", "OK")]).await;
         }
-        // A subscription is to no database; the grant decides about each message.
+        // Subscriptions do not belong to a database, so grants are checked for each message instead.
         if !command.contains("SUBSCRIBE") {
             assert_eq!(run("grpc").await, Outcome::Denied, "{command} of another tenant");
         }
@@ -139,7 +141,7 @@ async fn every_redis_command_is_checked_for_its_login_its_grant_and_its_rate() {
     }
 }
 
-/// Neither a transaction nor a script lets a reader run a command.
+/// Asserts that a read-only client cannot run the command through a script or a transaction either.
 async fn assert_denied_indirectly(reader: &mut Redis, parts: &[&str]) {
     let from_script =
         reader.call(&[&["EVAL", "return redis.pcall(unpack(ARGV))", "0"], parts].concat()).await.unwrap();

@@ -1,9 +1,10 @@
-//! Guard × path. The match has no catch-all, so a new guard or path does not compile until each of its cells is filled.
+//! The matrix of guards and access paths. Its `match` has no catch-all arm, so a new guard or path compiles
+//! only when every combination is covered.
 
 use self::Guard::*;
 use self::Path::*;
 
-/// A way into a node.
+/// A protocol or connection type through which requests reach a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Path {
     Grpc,
@@ -12,25 +13,26 @@ pub(super) enum Path {
     Redis,
     Script,
     PubSub,
-    /// `/introspect`, `/revoke` and `/metrics`.
+    /// The HTTP endpoints `/introspect`, `/revoke` and `/metrics`.
     Http,
     Console,
-    /// A connection that another node has opened.
+    /// A connection that another node opens to this node.
     InboundLink,
-    /// A connection to another node.
+    /// A connection that this node opens to another node.
     OutboundLink,
 }
 
 pub(super) const PATHS: [Path; 10] =
     [Grpc, Pipeline, Feed, Redis, Script, PubSub, Http, Console, InboundLink, OutboundLink];
 
+/// A security control that the tests check on every access path that it applies to.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Guard {
     Authentication,
-    /// With an audit line for each denial.
+    /// Enforcement of grants, including an audit entry for each denial.
     Grants,
     GrantRemoval,
-    /// A revoked certificate, or a changed password.
+    /// Closing open connections after a certificate is revoked or a password is changed.
     CredentialRevocation,
     RateLimit,
     ConnectionLimit,
@@ -41,12 +43,12 @@ pub(super) enum Guard {
 }
 
 impl Guard {
-    /// The paths that its test must cover.
+    /// Returns the access paths that this guard applies to, all of which its test must cover.
     pub(super) fn paths(self) -> Vec<Path> {
         PATHS.into_iter().filter(|path| self.exemption(*path).is_none()).collect()
     }
 
-    /// Why the guard does not apply to a path.
+    /// Returns the reason why this guard does not apply to `path`, or `None` if it applies.
     fn exemption(self, path: Path) -> Option<&'static str> {
         match (self, path) {
             (

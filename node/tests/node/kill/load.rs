@@ -1,4 +1,4 @@
-//! Synced writes, and what must be found of them later.
+//! Sends synced writes, and tracks which of them must survive a crash.
 
 use std::collections::BTreeMap;
 
@@ -10,31 +10,33 @@ use tonic::{Code, Status};
 
 use crate::support::nodes::{PATIENCE, set, text};
 
-/// Writes of one session before the next one is made.
+/// The number of writes to one session before a writer creates the next session.
 const SESSION_WRITES: u64 = 12;
 
-/// What is known of a write.
+/// Whether a write is known to be on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
-    /// Sent; nobody can tell.
+    /// The write was sent but not acknowledged, so it may or may not survive.
     Unknown,
-    /// Acknowledged as synced, or found after a start.
+    /// The write was acknowledged as synced or observed after a restart, so it must survive.
     Kept,
 }
 
-/// A session that a writer made, and what must be found of it.
+/// A session created by a writer, with the writes that must survive a crash.
 #[derive(Clone, Debug)]
 pub(crate) struct Session {
     id: String,
     writes: u64,
-    /// By name; every name is written once, with a text that follows from it.
+    /// The durability of each attribute write, by attribute name. Each attribute is written once, with a
+    /// value derived from its name.
     attributes: BTreeMap<String, Fate>,
-    /// Additions of 1 to counter `n`: those that are kept, and all that were sent.
+    /// The number of increments of the counter `n`, as (known to be durable, sent).
     counter: (i64, i64),
     revocation: Option<Fate>,
 }
 
-/// Writes until the node is gone; `written` counts what it acknowledged.
+/// Sends writes until a request fails, and returns the tracked sessions. `written` counts the acknowledged
+/// writes.
 pub(crate) async fn write_until_it_dies(
     mut client: SessionServiceClient<Channel>,
     mut sessions: Vec<Session>,
@@ -67,7 +69,7 @@ impl Session {
 
     async fn write(&mut self, client: &mut SessionServiceClient<Channel>) -> Result<(), Status> {
         self.writes += 1;
-        // Every other session ends with a log out.
+        // About half of the sessions end with a logout.
         if self.writes == SESSION_WRITES && self.id.as_bytes()[0].is_multiple_of(2) {
             self.revocation = Some(Fate::Unknown);
             let (namespace, session_id) = ("shop".into(), self.id.clone());
@@ -90,7 +92,8 @@ impl Session {
         Ok(())
     }
 
-    /// Looks at what a node says; what is there by luck must stay from now on. Says what is wrong.
+    /// Checks a node's read result against the tracked writes, and describes any mismatch in the error.
+    /// Unacknowledged writes that are present count as durable from now on.
     pub(crate) fn check(&mut self, found: &Result<pb::Session, Status>) -> Result<(), String> {
         let found = match found {
             Ok(found) => found,
@@ -113,7 +116,7 @@ impl Session {
         }
         let counter = found.counters.get("n").copied().unwrap_or(0);
         let (kept, sent) = self.counter;
-        // An attribute and an addition of the same write come together.
+        // Each write sets one attribute and increments the counter atomically, so the two counts must match.
         if counter != i64::try_from(found.attributes.len()).unwrap() || !(kept..=sent).contains(&counter) {
             return Err(format!("counter is {counter}; {kept} are kept of {sent} sent"));
         }
@@ -121,13 +124,13 @@ impl Session {
         Ok(())
     }
 
-    /// How many of its writes are kept, its making included.
+    /// Returns the number of writes known to be durable, including the session's creation.
     pub(crate) fn kept(&self) -> u64 {
         let of_attributes = self.attributes.values().filter(|fate| **fate == Fate::Kept).count() as u64;
         1 + of_attributes + u64::from(self.revocation == Some(Fate::Kept))
     }
 
-    /// How to ask for it.
+    /// Returns the session ID, for reading the session back from a node.
     pub(crate) fn id(&self) -> &str {
         &self.id
     }
@@ -137,7 +140,8 @@ fn synced() -> Option<pb::WriteOptions> {
     Some(pb::WriteOptions { durability: pb::Durability::Synced.into(), ..Default::default() })
 }
 
-/// Short and long ones, so that some records span pieces on the disk.
+/// Returns the value written to the attribute `name`. Some values are long, so that their records span
+/// several chunks on disk.
 fn expected(name: &str) -> String {
     let times = if name.ends_with('3') { 600 } else { 8 };
     format!("{name}:").repeat(times)

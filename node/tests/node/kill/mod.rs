@@ -1,9 +1,8 @@
-//! Real processes on real sled, killed with SIGKILL at seeded moments under load.
+//! Crash tests: real node processes with sled are killed with SIGKILL under load, at seeded random points.
 //!
-//! After each kill the process starts again on what its disk kept, and everything
-//! that was acknowledged as synced must be there. What was not acknowledged may be
-//! there or not, but once it was found after a start it must stay. 20 kills run
-//! with all tests; more of them, or others:
+//! After each kill, the process restarts from its disk, and every write that was acknowledged as synced must
+//! be present. An unacknowledged write may be present or not, but once it has been observed after a restart,
+//! it must remain. The default run performs 20 kills. To change the number of kills or the seed:
 //!
 //! ```sh
 //! SOJOURN_KILL_CYCLES=200 SOJOURN_KILL_SEED=7 cargo test -p sojourn_node --test node kill -- --nocapture
@@ -23,25 +22,26 @@ use sojourn_node::env::{SeedableRng, StdRng};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Writers at each node.
+/// The number of concurrent writer tasks per node.
 const WRITERS: usize = 3;
 
-/// Kills before nodes begin anew with empty disks: little data has its compactions more often.
+/// The number of kills before the test starts over with empty disks. Smaller databases are compacted more
+/// often.
 const LIFE_CYCLES: usize = 20;
 
-/// Short intervals, so that a checkpoint and a compaction are always near.
+/// Node settings with short intervals, so that a kill is always close to a checkpoint and a compaction.
 const SETTINGS: &str = "[engine]\ncheckpoint_interval_ms = 40\nsync_interval_ms = 20\nblock_bytes_max = 4096\n\
      [store]\ncompaction_bytes_min = 0\ncompaction_ratio_max = 1.5\ncompaction_step_bytes = 4096\n\
      compaction_check_interval_ms = 100\n[membership]\npartition_count = 8\n\
      [telemetry]\nlog_filter = 'warn,openraft=off,sojourn_node=debug'\n";
 
-/// Nodes that live and die together.
+/// A cluster whose nodes are started and killed together, with the sessions written to them.
 struct Victims {
     _dir: tempfile::TempDir,
     world: World,
     configs: Vec<PathBuf>,
     incarnations: Vec<u32>,
-    /// By node, then by writer.
+    /// The tracked sessions, indexed by node and then by writer.
     sessions: Vec<Vec<Vec<Session>>>,
 }
 
@@ -62,7 +62,8 @@ impl Victims {
         self.configs.iter().map(|config| Process::start(config)).collect()
     }
 
-    /// Starts all, checks what they hold, writes until the moment has come, and kills all.
+    /// Runs one crash cycle: starts all nodes, verifies their sessions, writes until `kill_point`, and kills
+    /// all nodes.
     async fn live_and_die(&mut self, moment: Moment) {
         let mut processes = self.start();
         if let Moment::Starting { lines } = moment {
@@ -88,7 +89,8 @@ impl Victims {
         }
     }
 
-    /// Clients of nodes just started, whose starts are counted and whose sessions are all there.
+    /// Connects to the restarted nodes, and verifies that each has a higher incarnation and still has the
+    /// writes it acknowledged.
     async fn meet(&mut self) -> Vec<TestNode> {
         let mut nodes = Vec::new();
         for index in 0..self.configs.len() {
@@ -100,7 +102,7 @@ impl Victims {
         }
         for (home, of_node) in self.sessions.iter_mut().enumerate() {
             for session in of_node.iter_mut().flatten() {
-                // Where it was acknowledged it is there at once, from that node's own disk.
+                // The node that acknowledged the writes must have them immediately, from its own disk.
                 let found = nodes[home].get(session.id()).await;
                 session.check(&found).unwrap_or_else(|wrong| panic!("{}: {wrong}", session.id()));
             }
@@ -108,7 +110,8 @@ impl Victims {
         nodes
     }
 
-    /// Starts all for the last time: every node holds everything, byte for byte the same.
+    /// Starts all nodes one last time, and verifies that their digests converge and that every node has every
+    /// session.
     async fn compare(&mut self) {
         let _processes = self.start();
         let nodes = self.meet().await;

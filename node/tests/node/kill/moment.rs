@@ -1,4 +1,4 @@
-//! When a process is killed.
+//! Chooses and waits for the point at which a node process is killed.
 
 use sojourn_node::env::{Rng, StdRng};
 use tokio::sync::watch;
@@ -6,19 +6,20 @@ use tokio::sync::watch;
 use super::process::Process;
 use crate::support::nodes::PATIENCE;
 
-/// Writes after which a compaction should have been due.
+/// The number of acknowledged writes after which the test stops waiting for a compaction.
 const COMPACTION_WRITES_MAX: u64 = 200;
 
-/// The moment of a kill, told by what is seen from outside and not by a time.
+/// The point at which a process is killed. It is defined by observable events instead of by elapsed time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Moment {
-    /// After so many lines of its log, most of them before it serves.
+    /// During startup, after `lines` log lines or as soon as the node is up.
     Starting { lines: usize },
-    /// After so many acknowledged writes.
+    /// After `writes` writes have been acknowledged.
     Writing { writes: u64 },
-    /// When a checkpoint begins, after so many before it.
+    /// At the start of a checkpoint, after `skipped` earlier checkpoints.
     Checkpointing { before: usize },
-    /// When a compaction begins, and so many writes later; without one, after [`COMPACTION_WRITES_MAX`].
+    /// After a compaction has started and `writes` more writes have been acknowledged. If no compaction
+    /// starts, after [`COMPACTION_WRITES_MAX`] writes.
     Compacting { writes: u64 },
 }
 
@@ -32,7 +33,7 @@ impl Moment {
         }
     }
 
-    /// Waits until it has come for a process that serves; `written` counts acknowledged writes.
+    /// Waits until a running process reaches this kill point. `written` counts the acknowledged writes.
     pub(crate) async fn come(self, process: &mut Process, written: &mut watch::Receiver<u64>) {
         let begun = process.seen();
         match self {

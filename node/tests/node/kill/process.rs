@@ -1,4 +1,4 @@
-//! A `sojournd` of its own process, and what its log has told so far.
+//! Runs `sojournd` as a child process and tracks the events in its log.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -8,20 +8,20 @@ use tokio::sync::watch;
 
 use crate::support::nodes::PATIENCE;
 
-/// What a process has logged since it started.
+/// Counts of the events that a process has logged since it started.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Seen {
-    /// Lines of any kind.
+    /// The total number of log lines.
     pub(crate) lines: usize,
-    /// It serves.
+    /// Whether the node has logged that it is up.
     pub(crate) is_up: bool,
-    /// Checkpoints begun.
+    /// The number of checkpoints that have started.
     pub(crate) checkpoints: usize,
-    /// Compactions begun.
+    /// The number of compactions that have started.
     pub(crate) compactions: usize,
 }
 
-/// A process that dies of SIGKILL, when the test says so or when it ends.
+/// A `sojournd` child process, which is killed with SIGKILL on request or on drop.
 pub(crate) struct Process {
     child: Child,
     seen: watch::Receiver<Seen>,
@@ -35,7 +35,7 @@ impl Process {
         let (sender, seen) = watch::channel(Seen::default());
         std::thread::spawn(move || {
             for line in log.lines().map_while(Result::ok) {
-                // What a node complains about matters when a check fails.
+                // Print the node's errors, because they help to diagnose a failed check.
                 if line.contains(" ERROR ") || line.contains("panicked") {
                     println!("{line}");
                 }
@@ -50,19 +50,20 @@ impl Process {
         Self { child, seen }
     }
 
-    /// What its log has told so far.
+    /// Returns the events that the process has logged so far.
     pub(crate) fn seen(&self) -> Seen {
         *self.seen.borrow()
     }
 
-    /// Waits until its log has told enough.
+    /// Waits until the logged events satisfy `condition`. Panics with `description` on a timeout or if the
+    /// process exits.
     pub(crate) async fn wait_for(&mut self, what: &str, mut enough: impl FnMut(&Seen) -> bool) {
         let waited = tokio::time::timeout(PATIENCE, self.seen.wait_for(|seen| enough(seen))).await;
         let ended = || panic!("the process ended before {what}");
         waited.unwrap_or_else(|_| panic!("never {what}")).unwrap_or_else(|_| ended());
     }
 
-    /// SIGKILL.
+    /// Kills the process with SIGKILL.
     pub(crate) fn kill(&mut self) {
         self.child.kill().unwrap();
     }
@@ -70,7 +71,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // It fails only if the process is gone already.
+        // Killing fails only if the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

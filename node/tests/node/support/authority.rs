@@ -1,4 +1,4 @@
-//! A certificate authority and configuration files for tests.
+//! A certificate authority (CA) that issues certificates and CRLs for tests.
 
 use std::path::{Path, PathBuf};
 
@@ -8,14 +8,14 @@ use rcgen::{
 };
 use sojourn_node::security::TlsFiles;
 
-/// Signs certificates of nodes and clients.
+/// A test CA that signs node and client certificates.
 pub(crate) struct Authority {
     issuer: CertifiedIssuer<'static, KeyPair>,
     dir: PathBuf,
 }
 
 impl Authority {
-    /// A new authority that keeps its files in a directory.
+    /// Creates a self-signed CA that writes its certificate, and all files it issues, to `dir`.
     pub(crate) fn new(dir: &Path) -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -26,12 +26,14 @@ impl Authority {
         Self { issuer, dir: dir.to_owned() }
     }
 
-    /// A certificate with these URI names, for use on this machine.
+    /// Issues a certificate for localhost with the given URI names, and writes it to `FILE.pem` and
+    /// `FILE.key`.
     pub(crate) fn issue(&self, file: &str, uris: &[&str]) -> TlsFiles {
         self.issue_with(file, uris, |_| {})
     }
 
-    /// The same, but for what `edit` makes of it.
+    /// Issues a certificate for localhost with the given URI names, letting `edit` change its parameters
+    /// before signing.
     pub(crate) fn issue_with(
         &self,
         file: &str,
@@ -54,7 +56,7 @@ impl Authority {
         TlsFiles { cert_file: path("pem"), key_file: path("key"), ca_file, crl_file: None }
     }
 
-    /// Writes the list of revoked certificates, by their serial numbers.
+    /// Writes a CRL that revokes the given serial numbers to `revoked.pem`.
     pub(crate) fn revoke(&self, serials: &[u64]) {
         std::fs::write(self.dir.join("revoked.pem"), self.revocation_list(serials)).unwrap();
     }

@@ -1,4 +1,4 @@
-//! Nodes as processes of their own.
+//! Helpers for running nodes as separate `sojournd` processes, and for sending them HTTP requests.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -9,7 +9,7 @@ use rcgen::CertificateParams;
 
 use super::nodes::World;
 
-/// A node of a process of its own, with the configuration file that it reads.
+/// The files and configuration for running a single-node cluster as a `sojournd` process.
 pub(crate) struct Daemon {
     pub(crate) world: World,
     pub(crate) config: PathBuf,
@@ -36,18 +36,18 @@ impl Daemon {
     }
 }
 
-/// A node with a configuration file.
+/// Builds the command that runs `sojournd` with the given configuration file.
 pub(crate) fn command(config: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_sojournd"));
     command.arg("--config").arg(config);
     command
 }
 
-/// A process that dies with the test.
+/// A child process that is killed on drop.
 pub(crate) struct Running(pub(crate) Child);
 
 impl Running {
-    /// `name` is for example `HUP`.
+    /// Sends the signal `name`, such as `HUP`, to the process.
     pub(crate) fn signal(&self, name: &str) {
         assert!(
             Command::new("kill")
@@ -66,12 +66,13 @@ impl Drop for Running {
     }
 }
 
-/// What an address answers over plain HTTP.
+/// Sends a plain HTTP GET request and returns the raw response, or `None` on an I/O error.
 pub(crate) fn ask(address: &str, path: &str) -> Option<String> {
     send(address, &format!("GET {path} HTTP/1.1\r\n"), "")
 }
 
-/// What an address answers to a request that begins with `head`.
+/// Sends a plain HTTP request and returns the raw response, or `None` on an I/O error. `head` is the request
+/// line plus any extra headers.
 pub(crate) fn send(address: &str, head: &str, body: &str) -> Option<String> {
     let mut connection = TcpStream::connect(address).ok()?;
     let length = body.len();

@@ -1,4 +1,4 @@
-//! What tests of nodes stand on.
+//! Shared fixtures and helpers for the node integration tests.
 
 mod authority;
 pub(crate) mod daemon;

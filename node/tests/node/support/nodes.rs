@@ -1,4 +1,4 @@
-//! Real nodes in this process: sled on a real disk, TLS on real sockets.
+//! Runs real nodes inside the test process, with sled on a real disk and TLS on real sockets.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -24,19 +24,20 @@ use tonic_types::StatusExt;
 
 use super::Authority;
 
-/// How long a condition is waited for.
+/// How long a test waits for a condition before it fails.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A cluster's files and addresses.
+/// The directory, CA and node addresses of a test cluster. Its nodes are started individually.
 pub(crate) struct World {
     dir: tempfile::TempDir,
     authority: Authority,
+    /// The region, name and listen address of each node.
     nodes: Vec<(&'static str, &'static str, String)>,
-    /// Nodes advertise themselves as `NAME.example`.
+    /// Whether nodes advertise the host name `NAME.example` instead of their IP address.
     pub(crate) has_names: bool,
 }
 
-/// A running node and a client of it.
+/// A handle to a running node, with a gRPC channel to it.
 pub(crate) struct TestNode {
     pub(crate) channel: Channel,
     stop: CancellationToken,
@@ -44,7 +45,8 @@ pub(crate) struct TestNode {
 }
 
 impl World {
-    /// Nodes by region and name; the first one founds the cluster.
+    /// Prepares a cluster of the given (region, name) nodes without starting them. The first node is the
+    /// bootstrap node.
     pub(crate) fn new(nodes: &[(&'static str, &'static str)]) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let authority = Authority::new(&dir.path().join("tls"));
@@ -53,12 +55,12 @@ impl World {
         Self { dir, authority, nodes, has_names: false }
     }
 
-    /// Gives a node that is stopped another address.
+    /// Assigns a new address to a stopped node.
     pub(crate) fn move_away(&mut self, index: usize) {
         self.nodes[index].2 = free_address();
     }
 
-    /// Who signs the certificates.
+    /// Returns the CA that signs the cluster's certificates.
     pub(crate) fn authority(&self) -> &Authority {
         &self.authority
     }
@@ -67,7 +69,7 @@ impl World {
         Config::parse(&self.config_text(index, more)).unwrap()
     }
 
-    /// Where others reach a node.
+    /// Returns the address that the node advertises to its peers.
     pub(crate) fn advertised(&self, index: usize) -> String {
         let (_, name, address) = &self.nodes[index];
         if self.has_names {
@@ -77,17 +79,17 @@ impl World {
         }
     }
 
-    /// Where a node listens.
+    /// Returns the address on which the node listens.
     pub(crate) fn address(&self, index: usize) -> &str {
         &self.nodes[index].2
     }
 
-    /// Where each node has its data, in a folder of its name.
+    /// Returns the cluster's directory. Each node stores its data in a subdirectory named after the node.
     pub(crate) fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// A node's configuration file.
+    /// Issues the node's certificate and returns its configuration as TOML, with `extra_config` appended.
     pub(crate) fn config_text(&self, index: usize, more: &str) -> String {
         let (region, name, address) = &self.nodes[index];
         let files = self.authority.issue(name, &[&format!("sojourn://dev/node/{region}/{name}")]);
@@ -108,7 +110,7 @@ impl World {
         )
     }
 
-    /// A client of a node that runs as a process of its own, once it takes calls.
+    /// Connects to a node that runs as a separate process, and waits until it is ready.
     pub(crate) async fn attach(&self, index: usize) -> TestNode {
         let running = tokio::spawn(std::future::ready(()));
         let node = TestNode { channel: self.channel(index), stop: CancellationToken::new(), running };
@@ -116,18 +118,18 @@ impl World {
         node
     }
 
-    /// Starts a node and waits until it takes calls.
+    /// Starts a node in this process and waits until it is ready.
     pub(crate) async fn start(&self, index: usize, more: &str) -> TestNode {
         self.start_in(Environment::real(), index, more).await
     }
 
-    /// Starts a node in an environment of its own and waits until it takes calls.
+    /// Starts a node with a custom environment, such as a fake clock, and waits until it is ready.
     pub(crate) async fn start_in(&self, env: Environment, index: usize, more: &str) -> TestNode {
         let sled = open(&self.config(index, more)).await;
         self.start_on(sled, env, index, more).await
     }
 
-    /// Starts a node on a disk of its own and waits until it takes calls.
+    /// Starts a node on the given store and waits until it is ready.
     pub(crate) async fn start_on(
         &self,
         disk: Arc<dyn Store>,
@@ -151,12 +153,12 @@ impl World {
         self.channel_with(index, &self.authority.issue("client", &["sojourn://dev/client/shop"]))
     }
 
-    /// A channel to a node with a certificate of the client `shop`.
+    /// Returns a channel to a node that authenticates as the client `shop` with the given certificate files.
     pub(crate) fn channel_with(&self, index: usize, files: &TlsFiles) -> Channel {
         self.channel_of(index, files, "shop")
     }
 
-    /// A channel to a node as the client of a name.
+    /// Returns a channel to a node that authenticates as the client `name`, with a newly issued certificate.
     pub(crate) fn channel_as(&self, index: usize, name: &str) -> Channel {
         let files = self.authority.issue(name, &[&format!("sojourn://dev/client/{name}")]);
         self.channel_of(index, &files, name)
@@ -171,7 +173,7 @@ impl World {
     }
 }
 
-/// Waits for a condition, and fails if it does not come.
+/// Polls `condition` until it is true. Panics with `description` after `WAIT_TIMEOUT`.
 pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let reached = async {
         while !condition().await {
@@ -181,7 +183,7 @@ pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) 
     tokio::time::timeout(PATIENCE, reached).await.unwrap_or_else(|_| panic!("never {what}"));
 }
 
-/// Starts nodes one after the other and waits until all know each other and one layout.
+/// Starts the first `count` nodes in order, and waits until they are connected and agree on the layout.
 pub(crate) async fn start_all(world: &World, count: usize, more: &str) -> Vec<TestNode> {
     let mut nodes = Vec::new();
     for index in 0..count {
@@ -191,7 +193,7 @@ pub(crate) async fn start_all(world: &World, count: usize, more: &str) -> Vec<Te
     nodes
 }
 
-/// Waits until all nodes know each other and one layout.
+/// Waits until all nodes are connected, ready and agree on the layout, with no rebalancing in progress.
 pub(crate) async fn settled(nodes: &[TestNode]) {
     for node in nodes {
         until("linked", || async {
@@ -211,10 +213,10 @@ pub(crate) async fn settled(nodes: &[TestNode]) {
     .await;
 }
 
-/// Waits until all nodes hold the same, and stops them.
+/// Waits until all nodes have equal digests, and then stops them.
 pub(crate) async fn end_equal(nodes: Vec<TestNode>) {
     for node in &nodes {
-        // The first one may still receive something itself.
+        // Fetch the first node's digests each time, because it may still be receiving writes.
         let equal =
             || async { node.status().await.unwrap().digests == nodes[0].status().await.unwrap().digests };
         until("equal", equal).await;
@@ -224,7 +226,7 @@ pub(crate) async fn end_equal(nodes: Vec<TestNode>) {
     }
 }
 
-/// Opens the disk, once the tasks of a node stopped just before have let go of it.
+/// Opens the node's store, retrying until the tasks of a recently stopped node have released it.
 async fn open(config: &Config) -> Arc<SledStore> {
     let opened = async {
         loop {
@@ -237,13 +239,15 @@ async fn open(config: &Config) -> Arc<SledStore> {
     tokio::time::timeout(PATIENCE, opened).await.expect("the disk stayed open")
 }
 
-/// An address that stays free until its node starts, and while that node is stopped.
+/// Returns a loopback address that stays free until its node starts, and while that node is stopped.
 ///
-/// No two tests get the same port. The ports lie below those that the system hands to outgoing connections and to
-/// listeners on port 0, and below those that `sojourn bench` draws.
+/// No two tests get the same port. The ports are below the ephemeral range, which the system uses for
+/// outgoing connections and for listeners on port 0. They are also below the ports that `sojourn bench`
+/// picks.
 pub(crate) fn free_address() -> String {
     static NEXT_PORT: AtomicU16 = AtomicU16::new(10_000);
-    // The probe does not listen: a process that another test spawns meanwhile holds a copy of it until its `exec`.
+    // Bind without listening, because a process that another test spawns at this moment keeps a copy of the
+    // socket until its `exec`.
     let is_free = |address: &String| {
         let probe = tokio::net::TcpSocket::new_v4().unwrap();
         probe.set_reuseaddr(true).unwrap();
@@ -264,7 +268,7 @@ impl TestNode {
         Ok(ClusterServiceClient::new(self.channel.clone()).get_status(request).await?.into_inner())
     }
 
-    /// How many nodes vote in Raft.
+    /// Returns the number of Raft voters in the cluster.
     pub(crate) async fn voters(&self) -> usize {
         let request = cluster::ListMembersRequest {};
         let members = ClusterServiceClient::new(self.channel.clone()).list_members(request).await.unwrap();
@@ -282,7 +286,7 @@ impl TestNode {
         self.sessions().create(request).await.unwrap().into_inner()
     }
 
-    /// The id of a new session in which a principal has logged in.
+    /// Creates a session in which `principal` is logged in, and returns its ID.
     pub(crate) async fn log_in(&self, principal: &str) -> String {
         let auth = pb::AuthBlock { principal: principal.into(), level: 1, ..Default::default() };
         let changes = pb::Changes { set_auth: Some(auth), ..Default::default() };
@@ -305,7 +309,7 @@ pub(crate) fn text(text: &str) -> pb::Value {
     pb::Value { kind: Some(pb::value::Kind::Text(text.into())) }
 }
 
-/// An update of one attribute that returns the session.
+/// Builds a request that sets one attribute and asks for the updated session in the response.
 pub(crate) fn set(id: &str, name: &str, value: pb::Value) -> pb::UpdateRequest {
     let set_attributes = [(name.to_owned(), value)].into();
     pb::UpdateRequest {

@@ -1,4 +1,4 @@
-//! Many seeds over several threads.
+//! Runs many seeds in parallel on a pool of threads.
 
 mod progress;
 mod summary;
@@ -12,19 +12,21 @@ use std::time::Duration;
 pub(crate) use self::progress::Progress;
 pub(crate) use self::tally::Tally;
 
-/// How often somebody who waits is told how far it is.
+/// How long to wait for a result before emitting a tick, which lets the caller refresh its progress display.
 const TICK: Duration = Duration::from_millis(200);
 
-/// What the calling thread is told.
+/// A notification from the worker pool to the calling thread.
 pub(crate) enum Event<T> {
-    /// A number's work is done.
+    /// A worker finished the given number, with the given result.
     Done(u64, T),
-    /// Nothing has been done for a moment.
+    /// No worker finished during the last `TICK_INTERVAL`.
     Tick,
 }
 
-/// Does the work of each number of a range, on so many threads, and tells the
-/// calling thread, in the order in which they are done. Ends early once `told` says false.
+/// Calls `work` for each number in `range` on `jobs` threads, and passes the results to `on_event` on the
+/// calling thread, in order of completion.
+///
+/// Once `on_event` returns false, the workers start no further numbers.
 pub(crate) fn for_each<T: Send>(
     range: Range<u64>,
     jobs: usize,
@@ -45,6 +47,7 @@ pub(crate) fn for_each<T: Send>(
                 }
             });
         }
+        // Only the workers' senders remain, so the channel disconnects when the last worker exits.
         drop(sender);
         loop {
             let event = match receiver.recv_timeout(TICK) {
@@ -53,6 +56,7 @@ pub(crate) fn for_each<T: Send>(
                 Err(mpsc::RecvTimeoutError::Disconnected) => break,
             };
             if !told(event) {
+                // Keep receiving: the results of work that is already in progress are still reported.
                 stop.store(true, Ordering::Relaxed);
             }
         }

@@ -1,4 +1,4 @@
-//! How far a long command is: a bar on a terminal, lines elsewhere.
+//! Shows the progress of a long command, as a progress bar on a terminal and as periodic lines otherwise.
 
 use std::io::{self, IsTerminal};
 use std::time::{Duration, Instant};
@@ -7,10 +7,10 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::cli::{host, output};
 
-/// How often a line is printed where there is no terminal.
+/// The interval between progress lines when there is no progress bar.
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The bar or the lines.
+/// A progress display on standard error, which is either a bar or periodic lines.
 pub(crate) struct Progress {
     bar: Option<ProgressBar>,
     what: &'static str,
@@ -20,19 +20,21 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Starts. `what` is counted, up to a total if there is one.
+    /// Starts a display that counts items called `unit_name`, up to an optional total. If `plain` is true, it
+    /// prints lines even on a terminal.
     pub(crate) fn new(what: &'static str, total: Option<u64>, plain: bool) -> Self {
         let bar = (!plain && io::stderr().is_terminal()).then(|| bar(total));
         let now = host::now();
         Self { bar, what, total, started: now, printed: now }
     }
 
-    /// How long it has taken.
+    /// Returns the real time since the display was created.
     pub(crate) fn real(&self) -> Duration {
         host::now() - self.started
     }
 
-    /// So many are done, and this is how it stands.
+    /// Updates the number of completed items and the status text. Without a bar, prints at most one line per
+    /// `LINE_INTERVAL`.
     pub(crate) fn show(&mut self, done: u64, status: impl FnOnce() -> String) {
         if let Some(bar) = &self.bar {
             bar.set_position(done);
@@ -47,7 +49,7 @@ impl Progress {
         }
     }
 
-    /// A line that stays, at once.
+    /// Prints a line immediately, above the progress bar if there is one.
     pub(crate) fn line(&self, text: &str) {
         match &self.bar {
             Some(bar) => bar.println(text),

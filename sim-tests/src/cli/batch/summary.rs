@@ -1,4 +1,4 @@
-//! The end of a run of many seeds.
+//! Formats the summary that `sojourn-sim run` prints after the last seed.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::Tally;
 use crate::cli::output::Table;
 
 impl Tally {
-    /// What was done and what was seen, line by line; failing seeds last.
+    /// Returns the summary lines: fault coverage, speed and request counts, followed by the failing seeds.
     pub(crate) fn summary(&self, real: Duration) -> Vec<String> {
         let mut lines = self.faults();
         lines.push(String::new());
@@ -41,7 +41,8 @@ impl Tally {
         lines
     }
 
-    /// In how many runs each class of faults took part; of a scenario those alone that it has.
+    /// Returns a table of the number of runs in which each fault class was injected and had an effect. For a
+    /// scenario, the table omits classes that were never injected.
     fn faults(&self) -> Vec<String> {
         let mut table = Table::new(["fault", "injected in", "had an effect in"]);
         for class in expressible(self.level) {
@@ -54,7 +55,8 @@ impl Tally {
         table.render()
     }
 
-    /// How long runs were, and how much went wrong in each.
+    /// Describes the shortest run's duration and the number of faults per run. Returns `None` if no run has
+    /// finished.
     fn runs(&self) -> Option<String> {
         let (us_min, faults_min) = self.least?;
         Some(format!(

@@ -1,4 +1,4 @@
-//! What many runs have shown so far.
+//! Accumulates statistics and failures over many runs.
 
 use std::time::Duration;
 
@@ -9,34 +9,36 @@ use sojourn_sim::{Failing, RunError};
 
 use crate::cli::source::replay_command;
 
-/// A seed that did not hold.
+/// A seed whose run failed.
 #[derive(Clone, Debug)]
 pub(crate) struct Failure {
-    /// The seed.
+    /// The seed that reproduces the failure.
     pub(crate) seed: u64,
-    /// What it broke.
+    /// The invariant violation or panic that failed the run.
     pub(crate) failing: Failing,
 }
 
-/// The sum of many runs.
+/// The combined statistics and failures of a batch of runs.
 pub(crate) struct Tally {
     pub(crate) level: Level,
     pub(crate) scenario: Option<String>,
     pub(crate) seeds: u64,
     pub(crate) simulated_us: u64,
-    /// The shortest run, in microseconds, and the fewest faults that began in one; none before the first run.
+    /// The minimum simulated duration (in microseconds) and the minimum number of started faults, over all
+    /// runs. `None` until a run has finished.
     pub(crate) least: Option<(u64, u64)>,
     pub(crate) faults_begun: u64,
     pub(crate) counts: Counts,
     pub(crate) redis: RedisCounts,
     pub(crate) coverage: Coverage,
-    /// Runs that held as far as they went, and ended before the comparison.
+    /// The number of runs that violated no invariant, but ended before the comparison phase because of
+    /// deferred writes.
     pub(crate) held_back: u64,
     pub(crate) failures: Vec<Failure>,
 }
 
 impl Tally {
-    /// Nothing yet.
+    /// Creates empty statistics for a batch of runs at `level`.
     pub(crate) fn new(level: Level, scenario: Option<String>) -> Self {
         Self {
             level,
@@ -53,7 +55,7 @@ impl Tally {
         }
     }
 
-    /// Counts a run. The line of a seed that failed, if it did.
+    /// Adds a run's result to the statistics. If the run failed, returns the line that reports the failure.
     pub(crate) fn add(&mut self, seed: u64, result: &Result<(Plan, Outcome), RunError>) -> Option<String> {
         self.seeds += 1;
         if let Ok((_, outcome)) = result {
@@ -78,24 +80,24 @@ impl Tally {
         Some(line)
     }
 
-    /// A failing seed on one line, with the command that replays it.
+    /// Formats a failing seed as one line that includes its replay command.
     pub(crate) fn line(&self, failure: &Failure) -> String {
         let Failing { invariant, detail } = &failure.failing;
         let replay = replay_command(failure.seed, self.level, self.scenario.as_deref());
         format!("seed {}: {invariant}: {detail}; replay: {replay}", failure.seed)
     }
 
-    /// Seeds a minute of real time.
+    /// Returns the number of seeds completed per minute of real time.
     pub(crate) fn seeds_per_minute(&self, real: Duration) -> f64 {
         self.seeds as f64 * 60.0 / real.as_secs_f64().max(1e-9)
     }
 
-    /// Simulated seconds a second of real time.
+    /// Returns the number of simulated seconds per second of real time.
     pub(crate) fn speed(&self, real: Duration) -> f64 {
         self.simulated_us as f64 / 1e6 / real.as_secs_f64().max(1e-9)
     }
 
-    /// How far it is, in a few words.
+    /// Returns the short status text for the progress display.
     pub(crate) fn status(&self, real: Duration) -> String {
         format!(
             "{:.0} seeds/min, {:.0}x real time, {} faults injected, {} seeds failed",

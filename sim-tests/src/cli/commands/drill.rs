@@ -1,4 +1,4 @@
-//! `sojourn-sim drill`: a user's own cluster, workload and faults.
+//! `sojourn-sim drill`: simulates the cluster, workload and faults that a user describes in a TOML file.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use crate::cli::batch::{Event, Progress, for_each};
 use crate::cli::error::CliError;
 use crate::cli::{host, output, panics};
 
-/// Runs the drill and prints what it showed.
+/// Runs the drill once per seed, prints the verdict, and writes an HTML report if requested.
 pub(crate) fn run(args: &DrillArgs) -> Result<(), CliError> {
     let drill = read(&args.file)?;
     panics::silence();
@@ -55,6 +55,7 @@ fn write_report(
     seed: u64,
     story: &DrillStory<'_>,
 ) -> Result<(), CliError> {
+    // Timelines are not retained across seeds, so repeat the run. It is deterministic.
     let plan = drill.plan(seed);
     let outcome = sojourn_sim::run(&plan, true).map_err(|error| CliError::Broken(error.to_string()))?;
     let replay = format!("sojourn-sim drill {} --seeds 1 --seed-base {seed}", file.display());

@@ -1,4 +1,4 @@
-//! One file a command.
+//! The `sojourn-sim` subcommands, each in its own module.
 
 pub(crate) mod drill;
 pub(crate) mod hash;

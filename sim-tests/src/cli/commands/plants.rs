@@ -1,9 +1,9 @@
-//! `sojourn-sim plants`: planted bugs, and after how many seeds each is found.
+//! `sojourn-sim plants`: checks that each injected bug is detected, and reports how many seeds that takes.
 
 use crate::cli::args::PlantsArgs;
 use crate::cli::error::CliError;
 
-/// Says how to build a command that can.
+/// Fails with instructions for building the simulator with injected bugs.
 #[cfg(not(feature = "planted-bugs"))]
 pub(crate) fn run(_args: &PlantsArgs) -> Result<(), CliError> {
     let build = "cargo run --release -p sojourn_sim --features planted-bugs --bin sojourn-sim -- plants";
@@ -28,7 +28,7 @@ mod hunt {
     const CORE_SEEDS_MAX: u64 = 2_000;
     const FULL_SEEDS_MAX: u64 = 60;
 
-    /// Looks for every plant, or for one, and prints a table.
+    /// Searches for every injected bug, or for the one named by `--only`, and prints a table of the results.
     pub(crate) fn run(args: &PlantsArgs) -> Result<(), CliError> {
         let plants = match &args.only {
             Some(name) => vec![find(name)?],

@@ -1,4 +1,4 @@
-//! `sojourn-sim replay`: one plan again, in words.
+//! `sojourn-sim replay`: runs one plan and describes the run in text.
 
 use sojourn_sim::Failing;
 use sojourn_sim::plan::Plan;
@@ -9,7 +9,7 @@ use crate::cli::args::ReplayArgs;
 use crate::cli::error::CliError;
 use crate::cli::{output, source};
 
-/// Says what is planned, runs it, and says whether it held.
+/// Prints the plan, runs it, and reports whether an invariant was violated.
 pub(crate) fn run(args: &ReplayArgs) -> Result<(), CliError> {
     let plan = source::plan(&args.plan)?;
     output::lines(prose::plan(&plan));

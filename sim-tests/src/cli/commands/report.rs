@@ -1,4 +1,4 @@
-//! `sojourn-sim report`: a page that shows one run.
+//! `sojourn-sim report`: writes an HTML report of one run.
 
 use std::path::Path;
 
@@ -10,8 +10,8 @@ use crate::cli::args::ReportArgs;
 use crate::cli::error::CliError;
 use crate::cli::{output, source};
 
-/// Runs the plan and writes the page. A run that did not hold is worth a page too, and fails the command
-/// once it is written.
+/// Runs the plan and writes its report. If an invariant was violated, the command writes the report first and
+/// then fails.
 pub(crate) fn run(args: &ReportArgs) -> Result<(), CliError> {
     let plan = source::plan(&args.plan)?;
     let outcome = sojourn_sim::run(&plan, true);
@@ -29,12 +29,12 @@ pub(crate) fn run(args: &ReportArgs) -> Result<(), CliError> {
     }
 }
 
-/// Writes the page of a run. `replay` is the command that runs the same again.
+/// Renders a run's report and writes it to `path`. `replay` is the command that reproduces the run.
 pub(crate) fn write(path: &Path, plan: &Plan, outcome: &Outcome, replay: &str) -> Result<(), CliError> {
     keep(path, &sojourn_sim::report::page(plan, outcome, replay))
 }
 
-/// Writes a page, and says so.
+/// Writes a rendered report to `path`, and prints the path.
 pub(crate) fn keep(path: &Path, page: &str) -> Result<(), CliError> {
     std::fs::write(path, page).map_err(|error| CliError::file("cannot write", path, error))?;
     output::line(format!("Wrote {}.", path.display()));

@@ -1,4 +1,4 @@
-//! `sojourn-sim run`: many seeds.
+//! `sojourn-sim run`: simulates many seeds in parallel.
 
 use sojourn_sim::plan::has_redis_workload;
 use sojourn_sim::prose::count;
@@ -10,11 +10,12 @@ use crate::cli::{host, output, panics, source};
 
 const SEEDS_DEFAULT: u64 = 1_000;
 
-/// Runs the seeds and prints what they showed.
+/// Runs the seeds and prints a summary of the results.
 pub(crate) fn run(args: &RunArgs) -> Result<(), CliError> {
     let scenario = args.scenario.as_deref();
     let level = source::level(args.level, scenario);
-    // A scenario that cannot be drawn is wrong use, not a thousand failing seeds.
+    // Generate one plan first, so that an invalid scenario is one usage error instead of a failure of every
+    // seed.
     source::drawn(args.seed_base, level, scenario)?;
     panics::silence();
     let total = if args.until_failure { args.seeds } else { Some(args.seeds.unwrap_or(SEEDS_DEFAULT)) };

@@ -1,11 +1,11 @@
-//! `sojourn-sim scenarios`: what there is.
+//! `sojourn-sim scenarios`: lists the named scenarios.
 
 use sojourn_sim::scenarios;
 
 use crate::cli::error::CliError;
 use crate::cli::output::{self, Table};
 
-/// Lists every scenario with its sentence.
+/// Prints the name and description of every scenario.
 pub(crate) fn run() -> Result<(), CliError> {
     let mut table = Table::new(["scenario", "description"]);
     for scenario in scenarios::all() {

@@ -1,4 +1,4 @@
-//! `sojourn-sim shrink`: what matters of a failing plan.
+//! `sojourn-sim shrink`: reduces a failing plan to a smaller plan with the same failure.
 
 use std::path::{Path, PathBuf};
 
@@ -12,7 +12,7 @@ use crate::cli::batch::Progress;
 use crate::cli::error::CliError;
 use crate::cli::{output, panics, source};
 
-/// Shrinks the plan, writes it and says what is left.
+/// Shrinks the plan, writes the result to a file, and prints a description of it.
 pub(crate) fn run(args: &ShrinkArgs) -> Result<(), CliError> {
     let plan = source::plan(&args.plan)?;
     panics::silence();

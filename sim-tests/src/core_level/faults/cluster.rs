@@ -1,4 +1,4 @@
-//! Faults of the cluster's members: nodes come, go, and come back as what they are not.
+//! Membership faults: nodes join, leave, or return with a wiped, cloned or restored disk.
 
 use sojourn_node::membership::{Change, NodeState as Member, desired_voters};
 use sojourn_node::session::ReplicaId;
@@ -9,10 +9,10 @@ use crate::core_level::node::Machine;
 use crate::plan::{Fault, NodeId};
 use crate::record::{Happening, LostDisk, NodeState};
 
-/// How long an operator waits before asking again for a change.
+/// How long the simulated operator waits before proposing a membership change again.
 pub(super) const ASK_AGAIN_US: u64 = 12_000_000;
 
-/// How long an operator waits before looking again whether a change was made.
+/// How often the simulated operator checks whether a membership change has completed.
 pub(super) const LOOK_AGAIN_US: u64 = 300_000;
 
 impl World {
@@ -125,8 +125,8 @@ impl World {
         }
     }
 
-    /// A machine loses its power and its disk. It will join anew, so that it has no
-    /// use for the backups of the node that it was.
+    /// Cuts a machine's power and wipes its disk. Its backups are discarded, because the machine will rejoin
+    /// as a new replica.
     fn destroy(&mut self, node: NodeId) {
         self.cut_power(node, false);
         self.faults.backups.retain(|_, backup| backup.node != node);
@@ -136,14 +136,14 @@ impl World {
         self.record(Happening::DiskLost { node, lost: LostDisk::All });
     }
 
-    /// The replica that a machine is now, by the membership.
+    /// Returns a node's replica ID in the committed membership, or `None` if the node is not a member.
     pub(super) fn replica_of(&self, node: NodeId) -> Option<ReplicaId> {
         let state = self.raft.committed();
         let mut living = state.nodes.values().filter(|member| member.state != Member::Removed);
         living.find(|member| self.raft.machine_of(member.replica) == Some(node)).map(|member| member.replica)
     }
 
-    /// An operator removes a node, and asks again until that is done.
+    /// Removes a node from the membership as an operator would, and retries until the removal is committed.
     fn remove(&mut self, node: NodeId) {
         let Some(replica) = self.replica_of(node) else { return };
         self.remove_replica(replica);
@@ -161,7 +161,8 @@ impl World {
         drop(self.propose(None, Change::SetState { replica, state: Member::Removed }));
     }
 
-    /// A lost node may become a member later: its request to join was still under way.
+    /// Removes a destroyed node, and keeps doing so for the rest of the run. The node can still become a
+    /// member later, if its join proposal was in flight.
     fn remove_lost(&mut self, node: NodeId) {
         if let Some(replica) = self.replica_of(node) {
             self.propose_removal(replica);
@@ -169,7 +170,7 @@ impl World {
         self.after_us(ASK_AGAIN_US, move |world| world.remove_lost(node));
     }
 
-    /// A node whose old self has been removed starts anew with its empty disk.
+    /// Waits until a node's previous replica has been removed, and then starts the node with its empty disk.
     fn join_once_removed(&mut self, node: NodeId) {
         if self.replica_of(node).is_some() {
             self.after_us(LOOK_AGAIN_US, move |world| world.join_once_removed(node));
@@ -191,13 +192,14 @@ impl World {
         self.faults.watched.insert(number, Watch::Fenced(clone));
     }
 
-    /// A node that must be kept out was let in by another one.
+    /// Records that `accepted_by` accepted a link from `node`, which it should have rejected.
     pub(in crate::core_level) fn fenced_let_in(&mut self, node: NodeId, by: NodeId) {
         self.trace(&("let in", node, by));
         self.record(Happening::FencingFailed { node });
     }
 
-    /// The nodes that run although the cluster has removed them or must keep them out.
+    /// Returns the nodes that still run after their removal, or that serve although the cluster must reject
+    /// them.
     pub(in crate::core_level) fn unfenced(&self) -> Vec<NodeId> {
         let is_removed = |machine: &Machine| {
             machine.run.as_ref().is_some_and(|run| self.raft.has_removed(run.shared.me.replica))
@@ -207,7 +209,8 @@ impl World {
         self.nodes.iter().filter(is_unfenced).map(|machine| machine.id).collect()
     }
 
-    /// Without most voters the membership could never be mended.
+    /// Returns whether a majority of the voters would survive the loss of `region`. Without that majority,
+    /// the membership could never be repaired.
     pub(super) fn can_lose_region(&self, region: usize) -> bool {
         let voters = desired_voters(&self.raft.committed().nodes, 5);
         let machines = voters.iter().filter_map(|voter| self.raft.machine_of(*voter));

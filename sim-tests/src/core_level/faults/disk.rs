@@ -1,4 +1,4 @@
-//! Faults of disks.
+//! Disk faults: failed syncs, full or failing disks, slow disks and bit flips.
 
 use sojourn_node::env::Rng;
 use sojourn_node::store::Tree;
@@ -8,7 +8,7 @@ use crate::plan::{Fault, NodeId};
 use crate::record::{Happening, LostDisk};
 
 impl World {
-    /// False if the fault is none of a disk.
+    /// Injects a disk fault. Returns `false` if `fault` is not a disk fault.
     pub(super) fn act_on_disk(&mut self, number: usize, fault: &Fault) -> bool {
         match fault {
             Fault::FailedSync { node } => {
@@ -37,15 +37,17 @@ impl World {
         true
     }
 
+    /// Reverts a disk fault. Returns `false` if `fault` is not a disk fault.
     pub(super) fn undo_on_disk(&mut self, number: usize, fault: &Fault) -> bool {
         if matches!(fault, Fault::FailedSync { .. } | Fault::DiskFull { .. } | Fault::DiskError { .. }) {
-            // The node starts again, so that it can no longer be seen to suffer from this.
+            // The restart below clears the node's disk error, so this is the last chance to observe the
+            // fault.
             self.watch();
             self.faults.watched.remove(&number);
         }
         match fault {
             Fault::FailedSync { node } => {
-                // What the system could not sync, it has forgotten.
+                // The OS discards data that it failed to sync, which has the same effect as a power loss.
                 self.cut_power(*node, true);
                 self.start(*node);
             }
@@ -72,7 +74,7 @@ impl World {
         true
     }
 
-    /// A power loss, and one bit of a record that is at rest.
+    /// Cuts a node's power, flips one random bit of a stored record, and restarts the node.
     fn flip_bit(&mut self, number: usize, node: NodeId) {
         self.cut_power(node, false);
         let Some(disk) = self.machine(node).map(|machine| machine.disk.clone()) else { return };

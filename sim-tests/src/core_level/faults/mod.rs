@@ -1,4 +1,4 @@
-//! What goes wrong, when, and whether it changed anything.
+//! Starts and ends the plan's faults, and tracks whether each fault had an effect.
 
 mod cluster;
 mod disk;
@@ -22,25 +22,27 @@ use super::world::World;
 use crate::plan::{Fault, NodeId, Plan, PlannedFault};
 use crate::record::{Happening, NodeState};
 
-/// The faults of the plan.
+/// The state of the plan's faults. Each fault is identified by its index in the plan.
 pub(super) struct Faults {
     plan: Vec<PlannedFault>,
-    /// Those that act now.
+    /// The faults that have started and not yet ended.
     active: BTreeSet<usize>,
     began: BTreeSet<usize>,
+    /// The faults that have had an effect.
     observed: BTreeSet<usize>,
-    /// What is looked for, to see whether a fault has changed something.
+    /// For each fault that is not yet observed, the condition that shows it had an effect.
     watched: BTreeMap<usize, Watch>,
     backups: BTreeMap<usize, Backup>,
-    /// Nodes of regions that are lost.
+    /// The nodes that each `RegionLost` fault destroyed.
     lost: BTreeMap<usize, Vec<NodeId>>,
     clones: BTreeMap<usize, NodeId>,
-    /// Replicas that an operator has drained, and brings back unless they are gone for good.
+    /// The replica that each drain fault is draining. It is reactivated when the fault ends, unless it was
+    /// removed.
     drained: BTreeMap<usize, ReplicaId>,
     poisoner: Poisoner,
 }
 
-/// A copy of a node's disk.
+/// A copy of a node's disk and cluster state, which is restored when the fault ends.
 struct Backup {
     node: NodeId,
     disk: SimDisk,
@@ -69,7 +71,7 @@ impl Faults {
 }
 
 impl World {
-    /// Has every fault begin and end in its time, counted from now.
+    /// Schedules the start and the end of every fault, relative to the current time.
     pub(super) fn schedule_faults(&mut self) {
         for (number, planned) in self.faults.plan.clone().into_iter().enumerate() {
             let (at_us, lasts_us) = (planned.at_ms * 1_000, planned.lasts_ms * 1_000);
@@ -92,11 +94,12 @@ impl World {
         self.act_fault(number, fault);
     }
 
-    /// Ends a fault, if it acts.
+    /// Ends a fault if it is active.
     pub(super) fn end_fault(&mut self, number: usize) {
         let Some(fault) = self.faults.fault(number).filter(|_| self.faults.active.contains(&number)) else {
             return;
         };
+        // Check for effects first, because reverting the fault can erase the evidence.
         self.watch();
         self.faults.active.remove(&number);
         let class = fault.class();
@@ -104,14 +107,14 @@ impl World {
         self.record(Happening::FaultEnded { fault: number, class });
     }
 
-    /// Ends all that still act.
+    /// Ends all active faults.
     pub(super) fn end_faults(&mut self) {
         for number in self.faults.active.clone() {
             self.end_fault(number);
         }
     }
 
-    /// A fault has changed something.
+    /// Records that a fault had an effect. Only the first call for each fault is recorded.
     pub(super) fn observed(&mut self, number: usize) {
         let Some(fault) = self.faults.fault(number) else { return };
         if self.faults.began.contains(&number) && self.faults.observed.insert(number) {
@@ -120,6 +123,7 @@ impl World {
         }
     }
 
+    /// Returns whether the cluster's current state allows `fault`. Otherwise the fault is skipped.
     fn applies(&mut self, fault: &Fault) -> bool {
         match fault {
             Fault::RegionLost { region } => self.can_lose_region(usize::from(*region)),
@@ -131,7 +135,7 @@ impl World {
         }
     }
 
-    /// The nodes of a region that are up.
+    /// Returns the nodes of `region` that are running and not paused.
     fn up_in(&self, region: usize) -> Vec<NodeId> {
         let up = self.nodes.iter().filter(|machine| machine.region == region && machine.is_up());
         up.map(|machine| machine.id).collect()

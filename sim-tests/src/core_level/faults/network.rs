@@ -1,4 +1,4 @@
-//! Faults of the network.
+//! Network faults: partitions, packet loss, duplication, reordering, delays and connection resets.
 
 use super::World;
 use crate::core_level::network::{Between, Trouble};
@@ -22,7 +22,7 @@ fn trouble(fault: &Fault) -> Option<Trouble> {
 }
 
 impl World {
-    /// False if the fault is none of the network.
+    /// Injects a network fault. Returns `false` if `fault` is not a network fault.
     pub(super) fn act_on_network(&mut self, number: usize, fault: &Fault) -> bool {
         if let Fault::Reset { a, b } = fault {
             for conn in self.conns_between(*a, *b) {
@@ -39,6 +39,7 @@ impl World {
         is_some
     }
 
+    /// Reverts a network fault. Returns `false` if `fault` is not a network fault.
     pub(super) fn undo_on_network(&mut self, number: usize, fault: &Fault) -> bool {
         if matches!(fault, Fault::Reset { .. }) {
             return true;

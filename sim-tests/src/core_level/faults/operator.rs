@@ -1,4 +1,4 @@
-//! Nodes that an operator drains, as `sojourn node drain` and `sojourn node remove` do.
+//! Drains and removes nodes, as an operator does with `sojourn node drain` and `sojourn node remove`.
 
 use sojourn_node::membership::{Change, NodeState as Member};
 use sojourn_node::session::ReplicaId;
@@ -9,7 +9,7 @@ use crate::plan::NodeId;
 use crate::record::Happening;
 
 impl World {
-    /// Whether a node takes part and its region has another one that does.
+    /// Returns whether `node` is active and its region has another active node.
     pub(super) fn can_drain(&self, node: NodeId) -> bool {
         let state = self.raft.committed();
         let Some(own) = self.replica_of(node).and_then(|replica| state.nodes.get(&replica)) else {
@@ -20,7 +20,7 @@ impl World {
             && others.any(|other| other.region == own.region && other.state == Member::Active)
     }
 
-    /// Has a node drained, and removed once all that it had is elsewhere if it is to go `for_good`.
+    /// Starts draining a node. With `remove_after`, the node is removed once its handover is complete.
     pub(super) fn drain_node(&mut self, number: usize, node: NodeId, for_good: bool) {
         let Some(replica) = self.replica_of(node) else { return };
         self.faults.drained.insert(number, replica);
@@ -41,7 +41,8 @@ impl World {
         }
     }
 
-    /// Whether a drained node serves nothing any more, and says that others hold all that it had.
+    /// Returns whether a draining node has stopped serving, and reports that other replicas have confirmed
+    /// all of its data.
     fn has_handed_over(&mut self, node: NodeId, replica: ReplicaId) -> bool {
         let epoch = self.raft.committed().epoch;
         let Some(machine) = self.machine(node).filter(|machine| machine.is_up()) else { return false };
@@ -54,7 +55,7 @@ impl World {
             && run.core.handover(&*run.shared.engine).unconfirmed == 0
     }
 
-    /// Lets a drained node take part again, and asks again until it does.
+    /// Reactivates a drained replica, and retries until the change is committed.
     pub(super) fn bring_back(&mut self, replica: ReplicaId) {
         drop(self.propose(None, Change::SetState { replica, state: Member::Active }));
         self.after_us(ASK_AGAIN_US, move |world| {

@@ -1,4 +1,4 @@
-//! Many calls of clients of whom the plan tells nothing more.
+//! Background load: bursts of requests that are not listed in the plan.
 
 use std::time::Duration;
 
@@ -13,41 +13,45 @@ use super::World;
 use crate::core_level::operations::{Call, Request, Sessions, call, creation};
 use crate::plan::SessionId;
 
-/// Calls of one burst.
+/// The number of reads and creations in one overload burst.
 const CALLS: u64 = 150;
 
-/// Sessions created while a node is away: several times what the shortest log holds.
+/// The number of sessions created during a long outage. They fill the smallest replication log several times.
 const CREATED: u64 = 64;
 
-/// Ids that nobody made, shown in one burst besides.
+/// The number of additional reads in a burst that use nonexistent session IDs.
 const MADE_UP: u32 = 50;
 
-/// Numbers of sessions beyond those of the plan and of the liveness phase.
+/// The first session number for background load. It is above the numbers that the plan and the liveness phase
+/// use.
 const OTHERS: u32 = 2_000_000;
 
-/// Numbers that no session has.
+/// The first of the session numbers that are never created.
 const NOBODY: u32 = 3_000_000;
 
 const VALUE_BYTES: usize = 256;
 
-/// Longer than any clock is ever off.
+/// The lifetime of a background session. It exceeds the largest clock offset, so clock faults cannot expire
+/// the session.
 const LASTS_MS: u64 = 24 * 3_600_000;
 
 impl World {
-    /// Reads of the plan's sessions, creations of others and reads by made-up ids, all over the fault's time.
+    /// Schedules an overload burst: reads and creations spread over the fault's duration, and reads of
+    /// unknown IDs at its start.
     pub(super) fn overload(&mut self, number: usize, region: usize) {
         for _ in 0..CALLS {
             let request = if self.rng.random_bool(0.5) { self.any_read() } else { self.any_creation() };
             self.call_during(number, region, request);
         }
-        // Within a moment: more than are looked for.
+        // Send these 1 ms apart, so that they exceed the lookup rate limit.
         for made_up in 0..MADE_UP {
             let request = self.any_request(SessionId(NOBODY + made_up), read(Consistency::LocalOne));
             self.call_after(u64::from(made_up) * 1_000, number, region, request);
         }
     }
 
-    /// While a node is away others write, until their logs no longer reach back to it.
+    /// Schedules enough writes during a node's outage that its peers' logs no longer contain all the entries
+    /// it missed.
     pub(super) fn outlast_logs(&mut self, number: usize) {
         for _ in 0..CREATED {
             let region = self.rng.random_range(0..self.plan.shape.regions.len().max(1));
@@ -78,7 +82,7 @@ impl World {
         Request { target, call, revokes: None }
     }
 
-    /// Sends a call at some time of a fault.
+    /// Schedules a request at a random time within the fault's duration.
     fn call_during(&mut self, number: usize, region: usize, request: Request) {
         let lasts_us = self.faults.plan.get(number).map_or(0, |planned| planned.lasts_ms * 1_000);
         let delay_us = self.rng.random_range(0..=lasts_us);

@@ -1,4 +1,4 @@
-//! Entries that are late, twice, out of order, or poisoned, at the engine.
+//! Duplicates, reorders and poisons replicated entries just before the engine applies them.
 
 use std::collections::BTreeMap;
 
@@ -13,23 +13,24 @@ use crate::core_level::network::Trouble;
 use crate::plan::NodeId;
 use crate::record::Happening;
 
-/// The name of an attribute that no sound write has.
+/// An attribute name that only poisoned entries use.
 pub(in crate::core_level) const POISON: &str = "poison";
 
-/// Whether a fragment is poison that can be told from sound ones by itself.
+/// Returns whether a fragment contains the poison marker. Poisoned fragments that consist of random bytes or
+/// zeros are not detected.
 pub(in crate::core_level) fn is_poisoned(fragment: &[u8]) -> bool {
     fragment.windows(POISON.len()).any(|bytes| bytes == POISON.as_bytes())
 }
 
-/// Poisoned entries of one fault.
+/// The maximum number of entries that one fault poisons.
 const POISONED_MAX: usize = 8;
 
-/// One byte more than is decoded.
+/// One byte more than the decoder's size limit.
 const OVERSIZE_BYTES: usize = (4 << 20) + 1;
 
 const DECADE_MS: u64 = 10 * 365 * 86_400_000;
 
-/// Which faults poison what a node takes, and how often they have.
+/// Tracks the active poison faults, each with its target node and the number of entries poisoned so far.
 #[derive(Default)]
 pub(super) struct Poisoner {
     faults: BTreeMap<usize, (NodeId, usize)>,
@@ -44,7 +45,8 @@ impl Poisoner {
         self.faults.remove(&number);
     }
 
-    /// The fault that strikes an entry on its way to a node.
+    /// Returns a fault that may poison another entry for `node`, and counts the entry against that fault's
+    /// limit.
     fn strike(&mut self, node: NodeId) -> Option<usize> {
         let of_node = |(of, count): &&mut (NodeId, usize)| *of == node && *count < POISONED_MAX;
         let mut faults = self.faults.iter_mut().map(|(number, fault)| (*number, fault));
@@ -55,7 +57,8 @@ impl Poisoner {
 }
 
 impl World {
-    /// What becomes of the entries of a batch before the engine sees them.
+    /// Applies the active duplication, reordering and poison faults to an incoming batch. Returns the entries
+    /// to apply now.
     pub(in crate::core_level) fn tamper(
         &mut self,
         at: (NodeId, u64),
@@ -79,7 +82,7 @@ impl World {
                 let other = self.rng.random_range(0..=place);
                 entries.swap(place, other);
             }
-            // One of them is overtaken by what comes after this batch.
+            // Delay one entry, so that later batches overtake it.
             if let Some(late) = entries.pop() {
                 self.apply_late(at, vec![late], 500_000);
             }
@@ -87,7 +90,7 @@ impl World {
         self.poison(at, entries)
     }
 
-    /// Copies that took another way.
+    /// Applies entries after a random delay, as if they had arrived over another route.
     fn apply_late(&mut self, at: (NodeId, u64), entries: Vec<LogEntry>, delay_us_max: u64) {
         let delay_us = self.rng.random_range(1_000..=delay_us_max);
         self.after_us_at(at, delay_us, move |world| {
@@ -113,7 +116,7 @@ impl World {
         let Some(poisoned) = poisoned(&sound, kind, me, wall_ms, &mut self.rng) else { return entries };
         self.observed(fault);
         self.trace(&("poison", at, kind));
-        // The sound one comes by another way, before or after.
+        // Also deliver the valid entry over another route, so that the write is not lost.
         self.apply_late(at, vec![sound], 2_000_000);
         if let Some(entry) = entries.get_mut(place) {
             *entry = poisoned;
@@ -128,7 +131,7 @@ impl World {
     }
 }
 
-/// A poisoned copy of an entry.
+/// Returns a malformed or forged copy of an entry. `kind` selects the type of corruption.
 fn poisoned(sound: &LogEntry, kind: u32, me: Origin, wall_ms: u64, rng: &mut StdRng) -> Option<LogEntry> {
     let noise = |rng: &mut StdRng| {
         let length = rng.random_range(0..200);
@@ -137,7 +140,7 @@ fn poisoned(sound: &LogEntry, kind: u32, me: Origin, wall_ms: u64, rng: &mut Std
     let fragment = match kind {
         0 => Bytes::from(noise(rng)),
         1 => Bytes::from(vec![0; OVERSIZE_BYTES]),
-        // Of this node itself, which it has not written.
+        // The entry claims to come from the receiver, which never wrote it.
         2 => {
             return Some(LogEntry {
                 origin: me,
@@ -146,9 +149,9 @@ fn poisoned(sound: &LogEntry, kind: u32, me: Origin, wall_ms: u64, rng: &mut Std
                 ..sound.clone()
             });
         }
-        // Names a later write of its own origin.
+        // The fragment contains a write with a later sequence number than the entry's own.
         3 => with_poison(sound, 1_000, wall_ms)?,
-        // Stamped far in the future.
+        // The timestamp is ten years in the future.
         _ => with_poison(sound, 0, wall_ms + DECADE_MS)?,
     };
     Some(LogEntry { fragment, ..sound.clone() })

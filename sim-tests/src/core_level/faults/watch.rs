@@ -1,28 +1,28 @@
-//! Looking whether a fault has changed something.
+//! Detects whether a fault had an effect on a node.
 
 use super::World;
 use crate::plan::NodeId;
 use crate::record::NodeState;
 
-/// What to look for.
+/// The condition that shows that a fault had an effect.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::core_level) enum Watch {
-    /// The node has read its clock.
+    /// The node has read its faulty wall clock.
     Clock(NodeId),
-    /// The node takes no writes any more.
+    /// The node no longer accepts writes, or has exited.
     Unhealthy(NodeId),
-    /// It has found a corrupt record.
+    /// The node has detected a corrupt record.
     Corrupt(NodeId),
-    /// Its disk was waited for.
+    /// A disk operation of the node was delayed.
     Slow(NodeId),
-    /// It takes calls.
+    /// The node is ready.
     Up(NodeId),
-    /// It has been refused or has heard that it is removed.
+    /// The node was rejected, or has learned of its removal.
     Fenced(NodeId),
 }
 
 impl World {
-    /// Tells which faults have changed something since the last look.
+    /// Marks every fault whose expected effect has occurred as observed.
     pub(in crate::core_level) fn watch(&mut self) {
         let watched: Vec<(usize, Watch)> =
             self.faults.watched.iter().map(|(number, watch)| (*number, *watch)).collect();

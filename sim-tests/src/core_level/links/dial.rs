@@ -1,4 +1,4 @@
-//! Opening links, as the driver does: each node dials every peer that it has no link to.
+//! Opens links as the replication driver does: each node dials every peer to which it has no link.
 
 use sojourn_node::env::Rng;
 use sojourn_node::membership::{Membership, NodeState};
@@ -12,11 +12,11 @@ use crate::core_level::node::at_address;
 use crate::core_level::world::World;
 use crate::plan::{Fault, NodeId};
 
-/// A link that lasted this long is dialled again without a long wait.
+/// A link that lasted at least this long resets the dial backoff to its minimum.
 const STABLE_US: u64 = 10_000_000;
 
 impl World {
-    /// Keeps one dialler a peer.
+    /// Starts one dialer for each member that the node is not dialing yet.
     pub(in crate::core_level) fn follow_membership(&mut self, at: (NodeId, u64)) {
         let Some(run) = self.running(at) else { return };
         let membership = run.shared.membership();
@@ -52,6 +52,7 @@ impl World {
         self.conns.insert(conn, Conn { ends, lanes: Default::default() });
         self.dials.insert(conn, (peer, began_us));
         self.send(conn, 0, Frame::Hello(hello(&membership, me)));
+        // Close the connection if the handshake times out, which also schedules the next attempt.
         self.after_us_at(at, timeout_ms * 1_000, move |world| {
             if world.conns.get(&conn).is_some_and(|open| open.end(0).open && open.end(0).link.is_none()) {
                 world.close(conn, 0);
@@ -59,14 +60,14 @@ impl World {
         });
     }
 
-    /// The dialled link is over: once more, after a wait.
+    /// Schedules another dial after a connection that this node dialed has closed.
     pub(super) fn redial(&mut self, conn: u64) {
         let Some((peer, began_us)) = self.dials.remove(&conn) else { return };
         let Some(at) = self.conns.get(&conn).map(|open| open.end(0).at()) else { return };
         self.dial_later(at, peer, self.now_us() - began_us);
     }
 
-    /// A link has ended. If the peer had dialed it, this node's dialer was waiting for that.
+    /// Resumes dialing a peer after the link that the peer had opened has closed.
     pub(super) fn redial_after_accepted(&mut self, at: (NodeId, u64), peer: ReplicaId) {
         if self.running(at).is_some_and(|run| run.accepted.remove(&peer)) {
             self.dial_later(at, peer, STABLE_US);
@@ -86,8 +87,8 @@ impl World {
         self.after_us_at(at, jittered_ms * 1_000, move |world| world.dial(at, peer));
     }
 
-    /// Who has not heard yet that a node is removed cannot turn it away, nor can
-    /// anybody while that is not agreed.
+    /// Returns whether a node with this view of the membership may accept a link from a fenced caller. That
+    /// is allowed while the caller's removal is not committed, or has not reached the node.
     fn is_excused(&self, caller: NodeId, replica: ReplicaId, membership: &Membership) -> bool {
         let state = self.raft.committed();
         let is_gone = state.nodes.get(&replica).is_some_and(|member| member.state == layout::GONE);
@@ -97,7 +98,7 @@ impl World {
         if is_gone { !is_heard } else { is_removed }
     }
 
-    /// The other side says who it is.
+    /// Handles the peer's `Hello` frame: authenticates the peer, and then opens or closes the link.
     pub(super) fn greet(&mut self, conn: u64, side: usize, first: pb::Frame) {
         let Some(open) = self.conns.get(&conn) else { return };
         let (at, from) = (open.end(side).at(), open.end(side ^ 1).node);
@@ -110,7 +111,7 @@ impl World {
             name: caller.name.clone(),
             region: caller.region_name.clone(),
         };
-        // What an earlier start of it has sent may still be on its way.
+        // The frame may come from an earlier process of the caller, which was not fenced.
         let fenced = caller.fenced && caller.life == open.end(side ^ 1).at().1;
         let dialled = self.dials.get(&conn).map(|(peer, _)| *peer);
         match check_hello(&membership, me.replica, Some(first), &identity) {

@@ -1,4 +1,5 @@
-//! One direction of a connection: in order, with delay, loss as retransmission, and cuts.
+//! One direction of a connection. Frames arrive in order, and are delayed by latency, retransmissions and
+//! network partitions.
 
 use std::collections::VecDeque;
 
@@ -9,22 +10,24 @@ use crate::core_level::network::{Path, Trouble};
 use crate::core_level::world::World;
 use crate::plan::Cut;
 
-/// TCP's first retransmission time-out.
+/// TCP's initial retransmission timeout.
 const RETRANSMIT_US: u64 = 200_000;
 
-/// Of a thousand losses so many break the connection.
+/// The probability that a lost packet resets the connection, in parts per thousand.
 const BREAKS_PERMILLE: u32 = 20;
 
-/// Of a hundred connections over a healed cut so many are dead.
+/// The percentage of connections that are reset when a network partition that dropped their frames heals.
 const DEAD_PERCENT: u32 = 50;
 
+/// The frames in flight in one direction of a connection.
 #[derive(Default)]
 pub(super) struct Lane {
     under_way: VecDeque<Frame>,
     last_at_us: u64,
-    /// Arrivals that a cut holds up.
+    /// The number of frames whose arrival a network partition is blocking.
     owed: usize,
-    /// Some of them were lost and would have to be sent again.
+    /// Whether the network partition dropped any of the blocked frames, so that TCP would have to retransmit
+    /// them.
     torn: bool,
 }
 
@@ -35,7 +38,7 @@ impl Lane {
 }
 
 impl World {
-    /// Sends a frame.
+    /// Sends a frame from one side of a connection. Packet loss delays the frame or resets the connection.
     pub(in crate::core_level) fn send(&mut self, conn: u64, side: usize, frame: Frame) {
         let Some(open) = self.conns.get(&conn).filter(|open| open.end(side).open) else { return };
         let (from, to) = (open.end(side).node, open.end(side ^ 1).node);
@@ -56,12 +59,13 @@ impl World {
         let at_us = self.now_us() + delay_us;
         let Some(lane) = self.conns.get_mut(&conn).and_then(|open| open.lanes.get_mut(side)) else { return };
         lane.under_way.push_back(frame);
+        // A frame never arrives before the previous one, even if its own latency is lower.
         lane.last_at_us = lane.last_at_us.max(at_us);
         let at_us = lane.last_at_us;
         self.at_us(at_us, move |world| world.arrive(conn, side));
     }
 
-    /// The next frame of a lane is there, unless a cut is in between.
+    /// Delivers the next frame of a stream, unless a network partition blocks it.
     fn arrive(&mut self, conn: u64, side: usize) {
         let Some(open) = self.conns.get(&conn) else { return };
         let path = self.network.path(open.end(side).node, open.end(side ^ 1).node);
@@ -87,7 +91,8 @@ impl World {
             end.inbox.push_back(frame);
             return self.drain(conn, side);
         }
-        // A machine that is off says nothing; one that runs does not know the connection.
+        // The receiving process is gone. A restarted node resets the unknown connection, but a node that is
+        // down does not respond.
         let is_on = self.nodes.get(usize::from(end.node.0)).is_some_and(|node| node.run.is_some());
         end.open = false;
         if is_on {
@@ -97,7 +102,7 @@ impl World {
         }
     }
 
-    /// What cuts held up goes on, where the way is open again.
+    /// Resumes delivery on every stream whose network partition has healed.
     pub(in crate::core_level) fn release(&mut self) {
         let open_again = |world: &Self, conn: &Conn, side: usize| {
             conn.lanes.get(side).is_some_and(|lane| lane.owed > 0)

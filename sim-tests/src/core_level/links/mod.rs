@@ -1,4 +1,5 @@
-//! Connections between nodes: ordered and reliable while they last, like gRPC over TCP.
+//! Simulated connections between nodes. Like gRPC over TCP, they deliver frames reliably and in order until
+//! they break.
 
 mod dial;
 mod lane;
@@ -22,33 +23,34 @@ use super::world::World;
 use crate::plan::NodeId;
 use crate::record::Happening;
 
-/// What travels on a connection.
+/// A unit of data sent over a connection.
 pub(super) enum Frame {
     Hello(pb::Frame),
     Batch(Bytes),
     Message(Message),
-    /// The sender has closed it.
+    /// The sender closed the connection.
     End,
 }
 
-/// A connection. Side 0 has dialled; lane `s` carries what side `s` sends.
+/// A connection between two nodes. Side 0 dialed and side 1 accepted. `streams[s]` carries the frames that
+/// side `s` sends.
 pub(super) struct Conn {
     ends: [End; 2],
     lanes: [Lane; 2],
 }
 
-/// One side.
+/// One node's end of a connection.
 struct End {
     node: NodeId,
     life: u64,
     open: bool,
     link: Option<EndLink>,
     inbox: VecDeque<Frame>,
-    /// A batch is in the engine: what came later waits.
+    /// Whether the engine is applying a batch. Later frames wait in `inbox` until it finishes.
     busy: bool,
 }
 
-/// Both sides have said who they are.
+/// The link state of one connection end, once the handshake has identified the peer.
 struct EndLink {
     peer: Origin,
     id: u64,
@@ -77,7 +79,7 @@ impl End {
 }
 
 impl World {
-    /// Encodes entries as the next batch of a link and sends it.
+    /// Encodes entries as the link's next batch, and sends the batch.
     pub(super) fn send_entries(&mut self, conn: u64, side: usize, entries: &[Arc<LogEntry>], relay: bool) {
         let Some(open) = self.conns.get_mut(&conn) else { return };
         let (from, to) = (open.end(side).node, open.end(side ^ 1).node);
@@ -91,7 +93,8 @@ impl World {
         self.send(conn, side, Frame::Batch(batch.into()));
     }
 
-    /// Both sides have said who they are: the link is open on this side.
+    /// Opens the link on this side after a successful handshake. If the node already has a link to the peer,
+    /// one of the two links is closed.
     fn register(&mut self, conn: u64, side: usize, peer: Origin) {
         let Some(open) = self.conns.get(&conn) else { return };
         let at = open.end(side).at();
@@ -117,13 +120,13 @@ impl World {
         }
     }
 
-    /// Closes a side and tells the other one.
+    /// Closes one side of a connection, and notifies the other side.
     pub(super) fn close(&mut self, conn: u64, side: usize) {
         self.send(conn, side, Frame::End);
         self.close_silently(conn, side);
     }
 
-    /// Closes a side; the other one finds out by itself.
+    /// Closes one side of a connection without notifying the other side.
     fn close_silently(&mut self, conn: u64, side: usize) {
         let Some(open) = self.conns.get_mut(&conn) else { return };
         let end = open.end_mut(side);
@@ -134,6 +137,7 @@ impl World {
         let (at, link) = (end.at(), end.link.take());
         if let Some(link) = link {
             let peer = link.peer.replica;
+            // A newer link to the same peer may have replaced this one, and must stay registered.
             if let Some(run) = self.running(at)
                 && run.links.get(&peer).is_some_and(|current| current.id == link.id)
             {
@@ -151,7 +155,7 @@ impl World {
         }
     }
 
-    /// Both ends break at once; what was under way is lost.
+    /// Breaks both ends of a connection immediately, and drops the frames in flight.
     pub(super) fn reset(&mut self, conn: u64) {
         if let Some(open) = self.conns.get_mut(&conn) {
             open.lanes.iter_mut().for_each(Lane::clear);
@@ -160,7 +164,7 @@ impl World {
         self.close_silently(conn, 1);
     }
 
-    /// A node's process ends: its connections are closed by the system.
+    /// Closes all connections of a node, as the OS does when a process exits.
     pub(super) fn hang_up(&mut self, node: NodeId) {
         let Some(machine) = self.machine(node) else { return };
         let life = machine.life;
@@ -178,7 +182,7 @@ impl World {
         sides.filter(|(_, _, end)| end.at() == at && end.open).map(|(id, side, _)| (id, side)).collect()
     }
 
-    /// The connections between two nodes.
+    /// Returns the IDs of the open connections between two nodes.
     pub(super) fn conns_between(&self, a: NodeId, b: NodeId) -> Vec<u64> {
         let between = |conn: &Conn| {
             let (one, other) = (conn.end(0), conn.end(1));

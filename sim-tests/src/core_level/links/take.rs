@@ -1,4 +1,4 @@
-//! Takes what comes in on a link, one frame after the other.
+//! Processes the frames that a link receives, one at a time.
 
 use sojourn_node::replication::batch::{BatchLimits, DecodedBatch};
 use sojourn_node::replication::core::Event;
@@ -11,7 +11,7 @@ use crate::core_level::world::World;
 use crate::plan::NodeId;
 
 impl World {
-    /// Takes frames until one has to wait for the engine.
+    /// Processes received frames until the inbox is empty or a batch must wait for the engine.
     pub(in crate::core_level) fn drain(&mut self, conn: u64, side: usize) {
         loop {
             let Some(open) = self.conns.get_mut(&conn) else { return };
@@ -80,12 +80,14 @@ impl World {
                 }
                 Err(_) => world.close(conn, side),
             }
-            // Not here: a long row of batches would nest as deep.
+            // Schedule this instead of calling it directly, or a long series of batches would recurse once
+            // per batch.
             world.after_us_at(at, 0, move |world| world.drain(conn, side));
         });
     }
 
-    /// Tells the origins of entries that asked for it, once they are on this node's disk.
+    /// Confirms entries to the origins that requested a confirmation, once the entries are synced to this
+    /// node's disk.
     fn confirm_once_synced(&mut self, at: (NodeId, u64), dots: Vec<(Partition, Dot)>) {
         if dots.is_empty() {
             return;

@@ -1,4 +1,4 @@
-//! One call: from a client to a node that holds the session, and back.
+//! Routes one client request to a node that stores the session, and returns the response.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -14,15 +14,17 @@ use crate::core_level::world::World;
 use crate::plan::NodeId;
 use crate::record::{Answer, Refusal};
 
-/// What came of one attempt.
+/// The result of sending a request to one node.
 enum Attempt {
-    /// The node did not take it: another one may be asked.
+    /// The node did not accept the request, so the client may try another node.
     NotTaken,
     Done(Served),
 }
 
-/// Calls nodes, those of the client's region first, until one takes the call. Says
-/// who did, what it answered, and the causal token.
+/// Tries nodes until one accepts the request, starting in the client's region. If `only_node` is set, only
+/// that node is tried.
+///
+/// Returns the node that handled the request, the result and the causal token.
 pub(in crate::core_level) async fn call(
     me: &Weak<Mutex<World>>,
     region: usize,
@@ -30,6 +32,7 @@ pub(in crate::core_level) async fn call(
     request: Request,
     timeout: Duration,
 ) -> (Option<NodeId>, Answer, Option<VersionVector>) {
+    // A write that times out may still have been applied, whereas a read has no effect.
     let unknown = if request.is_write() { Answer::Unknown } else { refused(Refusal::Unavailable) };
     let mut last = None;
     let attempts = async {
@@ -56,7 +59,8 @@ fn refused(refusal: Refusal) -> Answer {
     Answer::Refused(refusal)
 }
 
-/// The nodes to ask in turn: those that hold the partition by the committed layout.
+/// Returns the replicas of `partition` in the committed layout. Those in the client's region come first, in
+/// round-robin order.
 fn candidates(me: &Weak<Mutex<World>>, region: usize, partition: Partition) -> Vec<NodeId> {
     let Some(sim) = me.upgrade() else { return Vec::new() };
     let mut world = sim.lock();
@@ -96,7 +100,7 @@ async fn attempt(me: &Weak<Mutex<World>>, node: NodeId, request: Request, timeou
     let served = match receive.await {
         Ok(Some(served)) => served,
         Ok(None) => return Attempt::NotTaken,
-        // It died meanwhile.
+        // The node died while handling the request.
         Err(_) => unknown.clone(),
     };
     let Some(delay) = client_delay(me) else { return Attempt::Done(unknown) };

@@ -1,4 +1,4 @@
-//! Clients: each does its operations one after the other.
+//! The simulated clients. Each client runs its operations sequentially.
 
 use std::collections::BTreeMap;
 use std::sync::Weak;
@@ -19,7 +19,7 @@ use crate::record::{Answer, Happening, IdName, Refusal, Shown};
 
 type Me = Weak<Mutex<World>>;
 
-/// Starts a task for each client of the plan; times count from now.
+/// Spawns a task for each client of the plan. The operations' times are relative to the current time.
 #[allow(clippy::disallowed_methods, reason = "clients are part of the world, not of a node")]
 pub(in crate::core_level) fn run_clients(world: &mut World) {
     let mut by_client: BTreeMap<u16, Vec<(usize, PlannedOperation)>> = BTreeMap::new();
@@ -53,12 +53,13 @@ async fn wait_until(me: &Me, at_us: u64) -> Option<()> {
 async fn operate(me: &Me, number: usize, operation: PlannedOperation) {
     let Some(sent) = send(me, number, operation, None, false).await else { return };
     if operation.repeated && operation.action.is_write() {
-        // A client that got no answer sends its call again to the node that may have it.
+        // Act like a client that got no response: resend the request to the node that may have applied it.
         send(me, number, operation, sent.0, true).await;
     }
 }
 
-/// Sends a call; none if it was skipped.
+/// Sends an operation's request and records the result. Returns the node that handled it, or `None` if the
+/// operation was skipped.
 async fn send(
     me: &Me,
     number: usize,
@@ -86,9 +87,11 @@ async fn send(
 }
 
 impl World {
-    /// An id is created again only while the first session can still live. Once that
-    /// is over and removed, the same id would be another session, and what is known
-    /// of the first one would say nothing about it.
+    /// Returns whether a create request may be sent.
+    ///
+    /// An ID is created again only while its first session cannot have reached its absolute deadline. After
+    /// that session is deleted, the same ID would name a different session, to which the recorded history
+    /// does not apply.
     fn may_create(&mut self, operation: &PlannedOperation) -> bool {
         let now_us = self.now_us();
         let first_us = *self.sessions.first_sent_us.entry(operation.session).or_insert(now_us);
@@ -97,6 +100,8 @@ impl World {
         now_us == first_us || now_us + operation.timeout_ms * 1_000 < over_us
     }
 
+    /// Builds an operation's request, with the session ID that it presents. Returns `None` if the operation
+    /// must be skipped.
     fn request(&mut self, number: usize, operation: &PlannedOperation) -> Option<(IdName, Request)> {
         let session = operation.session;
         let is_sent = match operation.action {
@@ -113,7 +118,7 @@ impl World {
             Token::Forged => Some(forged(number)),
         };
         let is_of_session = operation.action.is_of_session();
-        // What a token of the session names is in another partition than a principal's record, or a policy.
+        // Principals and policies are in the global partition, where the session's token does not apply.
         let token = token.filter(|_| is_of_session).unwrap_or_default();
         let own = self.sessions.partition(session);
         let partition = if is_of_session { own } else { Partition::global(self.plan.shape.partition_count) };
@@ -138,7 +143,7 @@ impl World {
 }
 
 impl Sessions {
-    /// The id that a call shows, the same one whenever it is sent.
+    /// Returns the session ID that an operation presents. A retry presents the same ID as the first attempt.
     fn shows(&mut self, number: usize, operation: &PlannedOperation) -> IdName {
         if !operation.action.shows_id() {
             return IdName::First;
@@ -147,7 +152,7 @@ impl Sessions {
         *self.shown_by.entry(number).or_insert_with(|| ids.shown(operation.shows))
     }
 
-    /// What an answer says of the session's being there, and of its ids.
+    /// Updates which sessions exist and which of their IDs are valid, based on an operation's result.
     fn told(&mut self, number: usize, operation: &PlannedOperation, shows: IdName, answer: &Answer) {
         let ids = self.ids.entry(operation.session).or_default();
         match (answer, operation.action) {
@@ -175,7 +180,8 @@ fn level(operation: &PlannedOperation) -> replication::Consistency {
     }
 }
 
-/// Names writes that nobody made: of nodes that are there, and of one that is not.
+/// Returns a token for writes that never happened. Its origin alternates between an existing and a
+/// nonexistent replica.
 fn forged(number: usize) -> VersionVector {
     let replica = if number.is_multiple_of(2) { ReplicaId(1) } else { ReplicaId(60_000) };
     crdts::Dot::new(Origin { replica, incarnation: u32::MAX }, 1 << 40).into()

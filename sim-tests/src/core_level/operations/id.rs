@@ -1,10 +1,11 @@
-//! Ids as the engine has them: at this level nobody needs to guess one.
+//! Maps session IDs to the hashes that the engine stores. At the core level, IDs do not need to be
+//! unguessable.
 
 use sojourn_node::session::SecretHash;
 
 use crate::record::IdName;
 
-/// What stands for an id in the record.
+/// Returns the hash that represents a session ID in a record.
 pub(in crate::core_level) fn secret_of(id: IdName) -> SecretHash {
     match id {
         IdName::First => SecretHash::FIRST,
@@ -12,7 +13,7 @@ pub(in crate::core_level) fn secret_of(id: IdName) -> SecretHash {
     }
 }
 
-/// The id for which this stands.
+/// Returns the session ID that a hash represents. This is the inverse of `id_to_hash`.
 pub(super) fn id_of(secret: SecretHash) -> IdName {
     match u128::from_be_bytes(secret.0).checked_sub(1) {
         None => IdName::First,

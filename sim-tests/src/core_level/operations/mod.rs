@@ -1,4 +1,4 @@
-//! The plan's operations: clients, and the nodes' side of their calls.
+//! Runs the plan's operations: the simulated clients, and the nodes' handling of their requests.
 
 mod call;
 mod client;
@@ -20,26 +20,28 @@ pub(super) use client::run_clients;
 pub(super) use request::{Call, Request, creation, token};
 pub(super) use serve::shown;
 
-/// The namespace of all sessions.
+/// The namespace of all sessions at the core level.
 pub(super) const NAMESPACE: &str = "web";
 
-/// The cluster's secret for keys.
+/// The cluster's ID key, from which session keys are derived.
 pub(super) const SECRET: [u8; 32] = [9; 32];
 
-/// What clients know of the sessions.
+/// What the simulated clients know about the sessions, such as their IDs and causal tokens.
 pub(super) struct Sessions {
     partition_count: u32,
     created: BTreeSet<SessionId>,
-    /// When the first creation of each was sent.
+    /// When the first create request for each session was sent, in microseconds.
     first_sent_us: BTreeMap<SessionId, u64>,
+    /// The causal token that each client has for each session.
     tokens: BTreeMap<(u16, SessionId), VersionVector>,
+    /// The causal tokens of all clients, merged per session.
     newest: BTreeMap<SessionId, VersionVector>,
     ids: BTreeMap<SessionId, KnownIds>,
-    /// What each operation shows, also when it is sent again.
+    /// The session ID that each operation presents, so that a retry presents the same ID.
     shown_by: BTreeMap<usize, IdName>,
-    /// Sessions that were created besides the plan's.
+    /// The number of sessions created as background load, outside the plan.
     pub(super) others: u32,
-    /// Clients that have more to do.
+    /// The number of clients that have not finished their operations.
     pub(super) busy_clients: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Calls as a node's coordinator gets them.
+//! Builds the requests that a node's coordinator receives.
 
 use bytes::Bytes;
 use sojourn_node::coordinator::{
@@ -12,16 +12,17 @@ use super::id::secret_of;
 use crate::plan::{Action, BORN, SessionId, Shape, value_of};
 use crate::record::IdName;
 
-/// A call, as a node gets it.
+/// A client request, as a node receives it.
 #[derive(Clone)]
 pub(in crate::core_level) struct Request {
     pub(in crate::core_level) target: Target,
     pub(in crate::core_level) call: Call,
-    /// The session that a planned call revokes: its receipt is followed.
+    /// The session that this request revokes, if it is a planned revocation. The simulator tracks its
+    /// receipt.
     pub(in crate::core_level) revokes: Option<SessionId>,
 }
 
-/// What is asked of the coordinator.
+/// The operation that a request asks the coordinator to perform.
 #[derive(Clone)]
 #[allow(clippy::large_enum_variant, reason = "nearly every call is the large variant")]
 pub(in crate::core_level) enum Call {
@@ -36,12 +37,12 @@ impl Request {
     }
 }
 
-/// The causal token that names what a vector does.
+/// Encodes a version vector as a causal token. An empty vector yields an empty token.
 pub(in crate::core_level) fn token(partition: Partition, vector: &VersionVector) -> Bytes {
     if vector.dots.is_empty() { Bytes::new() } else { CausalToken::encode(partition, vector) }
 }
 
-/// A new session that lives for `lasts_ms`.
+/// Builds a request that creates a session with idle and absolute timeouts of `ttl_ms`.
 pub(in crate::core_level) fn creation(changes: Changes, lasts_ms: u64, options: WriteOptions) -> Call {
     Call::Session(Operation::Create(CreateSession {
         idle_timeout_ms: lasts_ms,
@@ -52,7 +53,7 @@ pub(in crate::core_level) fn creation(changes: Changes, lasts_ms: u64, options: 
     }))
 }
 
-/// The call of a planned operation.
+/// Builds the request for the planned operation with index `operation`.
 pub(super) fn planned(action: Action, operation: usize, shape: &Shape, options: WriteOptions) -> Call {
     let update = |changes| {
         Operation::Update(UpdateSession::new(Update { changes, ..Update::default() }, options.clone()))

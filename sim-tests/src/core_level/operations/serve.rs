@@ -1,4 +1,5 @@
-//! The node's side of a call: its coordinator as shipped, with the record's words for what comes of it.
+//! Handles a request on a node with the production coordinator, and converts the outcome to the recorder's
+//! types.
 
 use std::sync::Weak;
 use std::time::Duration;
@@ -23,22 +24,22 @@ use crate::record::{Answer, Content, Refusal, Shown};
 
 type Me = Weak<Mutex<World>>;
 
-/// An answer, and the causal token that comes with it.
+/// The result of a request, with its causal token.
 #[derive(Clone, Debug)]
 pub(super) struct Served {
     pub(super) answer: Answer,
     pub(super) token: Option<VersionVector>,
 }
 
-/// What a call was answered with.
+/// The outcome of a successful request. Each variant contains the encoded causal token.
 enum Done {
     Read(Shown, Bytes),
     Written(Bytes),
-    /// With the token of the receipt.
+    /// A revocation, with its causal token and its receipt token.
     Revoked(Bytes, Bytes),
 }
 
-/// Answers a call; none if this node does not take it.
+/// Handles a request on `node`. Returns `None` if the node is not ready or has no replica of the partition.
 pub(super) async fn serve(me: &Me, node: &Shared, request: Request, timeout: Duration) -> Option<Served> {
     let coordinator = me.upgrade()?.lock().running(node.at())?.coordinator.clone();
     if coordinator.refuse_if_unready().is_err()
@@ -60,6 +61,7 @@ pub(super) async fn serve(me: &Me, node: &Shared, request: Request, timeout: Dur
             (Answer::Acknowledged { node: node.node }, token)
         }
         Err(failure) => {
+            // A failure can include a causal token, for example after a partial success.
             let token = failure.fact("causal_token").and_then(|token| URL_SAFE_NO_PAD.decode(token).ok());
             (failed(&failure, is_write, node.node), token.unwrap_or_default().into())
         }
@@ -92,7 +94,7 @@ async fn carry_out(
     Ok(Done::Written(receipt.token))
 }
 
-/// The shipped attempt, and the shipped driver if it must wait.
+/// Runs the production attempt, and continues with the production driver if the attempt must wait.
 async fn run(
     coordinator: &Coordinator,
     call: coordinator::Call<'_>,
@@ -118,20 +120,20 @@ fn done(outcome: Outcome) -> Done {
     }
 }
 
-/// What a token names.
+/// Decodes a causal token to its version vector.
 fn named(token: &[u8]) -> Option<VersionVector> {
     CausalToken::decode(token).ok().map(|token| token.vector)
 }
 
-/// What a client makes of a failure.
+/// Converts a coordinator failure to the result that a client would observe.
 fn failed(failure: &Failure, is_write: bool, node: NodeId) -> Answer {
     let refusal = match failure.reason() {
         Reason::ConsistencyNotReached => return Answer::Partly { node },
-        // A read says what it shows; to a write the same is a refusal.
+        // For a read, these failures describe the session's state. For a write, they are rejections.
         Reason::SessionNotFound if !is_write => return Answer::Read { node, shown: Shown::Absent },
         Reason::SessionRevoked if !is_write => return Answer::Read { node, shown: Shown::Revoked },
         Reason::SessionRotated if !is_write => return Answer::Read { node, shown: Shown::Rotated },
-        // The write may be kept all the same.
+        // The write may have been applied despite the error.
         Reason::TimedOut | Reason::StoreFailed | Reason::Internal if is_write => return Answer::Unknown,
         Reason::SessionNotFound => Refusal::NotFound,
         Reason::SessionRevoked => Refusal::Revoked,
@@ -147,7 +149,7 @@ fn failed(failure: &Failure, is_write: bool, node: NodeId) -> Answer {
     Answer::Refused(refusal)
 }
 
-/// What a record shows to a reader at `now_ms`.
+/// Returns the session state that a reader of this record would observe at `now_ms`.
 pub(in crate::core_level) fn shown(state: &Bytes, now_ms: u64) -> Shown {
     let Ok(view) = SessionView::open(state, &DecodeLimits::default()) else { return Shown::Partial };
     match view.liveness(now_ms) {

@@ -1,4 +1,4 @@
-//! How calls ended, by region, while something was wrong and while all was well.
+//! Counts the results of requests by region, separately for periods with and without a fault.
 
 use std::collections::BTreeMap;
 
@@ -8,16 +8,17 @@ use crate::plan::Plan;
 use crate::prose::{Names, count as counted};
 use crate::record::{Answer, Refusal};
 
-/// Calls by how they ended.
+/// Request counts by result, and the highest latency.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Calls {
-    /// Answered: done, read, or a plain "not there", "ended" or "under another id".
+    /// The number of requests that got a definitive response: a success, or a rejection because of the
+    /// session's state, such as not found, revoked or rotated.
     pub answered: u64,
-    /// Certainly changed nothing, because of the cluster's state.
+    /// The number of requests that the cluster could not serve, and that are known to have changed nothing.
     pub refused: u64,
-    /// Nobody can tell, or made with too few confirmations.
+    /// The number of requests whose result is unknown, or that were applied with too few confirmations.
     pub unclear: u64,
-    /// The longest wait for an answer, in milliseconds.
+    /// The highest latency of a served request, in milliseconds.
     pub slowest_ms: u64,
 }
 
@@ -46,7 +47,7 @@ impl Calls {
     }
 }
 
-/// Counts the users' requests of a run, without the logout probes.
+/// Adds a run's requests to the statistics of their regions. Logout probes are not counted.
 pub(super) fn count(plan: &Plan, requests: &[Request<'_>], calls: &mut BTreeMap<usize, (Calls, Calls)>) {
     for request in requests.iter().filter(|request| !is_probe_client(&plan.shape, request.planned.client)) {
         let (healthy, faulty) = calls.entry(plan.shape.region_of_client(request.planned.client)).or_default();
@@ -55,7 +56,7 @@ pub(super) fn count(plan: &Plan, requests: &[Request<'_>], calls: &mut BTreeMap<
     }
 }
 
-/// One line a region.
+/// Formats the statistics as two lines per region: one for requests during a fault, and one for the rest.
 pub(super) fn table(calls: &BTreeMap<usize, (Calls, Calls)>, names: &Names) -> Vec<String> {
     if calls.is_empty() {
         return vec!["No request was sent.".to_owned()];

@@ -1,12 +1,14 @@
-//! How long replicas took to be equal after the heal.
+//! Measures how long the replicas took to converge after the faults ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::plan::NodeId;
 use crate::record::{Happening, NodeState, Phase};
 
-/// From the heal until every node that is up, looked at since, holds the same as
-/// the others. Without looks: until the comparison began. None if neither was seen.
+/// Returns the time from the start of the heal phase until all running nodes reported equal digests.
+///
+/// If the samples never show that, measures until the start of the comparison phase instead. Returns `None`
+/// if the run reached neither point.
 pub(super) fn took_ms(timeline: &[(u64, Happening)]) -> Option<u64> {
     let healed_us = phase_us(timeline, Phase::Heal)?;
     let equal_us = equal_us(timeline, healed_us).or_else(|| phase_us(timeline, Phase::Comparison))?;
@@ -18,6 +20,8 @@ fn phase_us(timeline: &[(u64, Happening)], phase: Phase) -> Option<u64> {
     found.next().map(|(at_us, _)| *at_us)
 }
 
+/// Returns the first time since `healed_us` at which every running node has been sampled and all digests
+/// match.
 fn equal_us(timeline: &[(u64, Happening)], healed_us: u64) -> Option<u64> {
     let mut up: BTreeSet<NodeId> = BTreeSet::new();
     let mut seen: BTreeMap<NodeId, &BTreeMap<u16, u128>> = BTreeMap::new();
@@ -42,7 +46,7 @@ fn equal_us(timeline: &[(u64, Happening)], healed_us: u64) -> Option<u64> {
     None
 }
 
-/// Each partition has one digest wherever it is held.
+/// Returns whether all replicas of each partition have the same digest.
 fn are_equal<'a>(samples: impl Iterator<Item = &'a &'a BTreeMap<u16, u128>>) -> bool {
     let mut digests = BTreeMap::new();
     samples

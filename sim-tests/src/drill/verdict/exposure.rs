@@ -1,4 +1,4 @@
-//! The logout exposure window: for how long after a logout some region still accepted the session.
+//! Measures the logout exposure window: how long after a logout some region still accepted the session.
 
 use std::collections::BTreeMap;
 
@@ -7,28 +7,28 @@ use crate::plan::{Action, Plan, SessionId};
 use crate::prose::{Names, count, duration};
 use crate::record::{Answer, Refusal, Shown};
 
-/// The exposure after some logouts, over all runs.
+/// Exposure statistics for a group of logouts, over all runs.
 #[derive(Debug, Default)]
 struct Exposure {
     logouts: u64,
-    /// Requests that presented a session after its logout was acknowledged.
+    /// The number of requests that presented a session after its logout was acknowledged.
     attempts: u64,
     accepted: u64,
     longest: Option<Window>,
 }
 
-/// How long one region accepted one session after its logout. The order is by length.
+/// How long one region accepted one session after its logout. Windows are ordered by their length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Window {
-    /// From the logout to the last accepted request.
+    /// The time from the logout to the last accepted request.
     accepted_ms: u64,
-    /// From the logout to the first rejection after that request, if there was one.
+    /// The time from the logout to the first rejection after the last accepted request, if there was one.
     rejected_ms: Option<u64>,
     logout_region: usize,
     region: usize,
 }
 
-/// Exposure by whether a fault was active when the logout was sent.
+/// Exposure statistics, split by whether a fault was active when the logout was sent.
 #[derive(Debug, Default)]
 pub(super) struct Exposures {
     healthy: Exposure,
@@ -36,7 +36,7 @@ pub(super) struct Exposures {
 }
 
 impl Exposures {
-    /// Adds a run. `requests` are in the order of their responses.
+    /// Adds the logouts of one run. `requests` must be in the order of their responses.
     pub(super) fn add(&mut self, plan: &Plan, requests: &[Request<'_>]) {
         let mut logouts: BTreeMap<SessionId, &Request<'_>> = BTreeMap::new();
         let mut windows: BTreeMap<(SessionId, usize), Window> = BTreeMap::new();
@@ -49,7 +49,8 @@ impl Exposures {
                 }
                 continue;
             }
-            // A request that was sent before the logout returned is concurrent with it, and may succeed.
+            // A request that was sent before the logout returned is concurrent with the logout, so its
+            // success is not exposure.
             let Some(logout) = logouts.get(&session).filter(|it| it.answered_us <= request.sent_us) else {
                 continue;
             };
@@ -62,6 +63,8 @@ impl Exposures {
                     exposure.accepted += 1;
                     let logout_region = plan.shape.region_of_client(logout.planned.client);
                     let accepted_ms = since_ms(request.sent_us);
+                    // Replace the earlier window: this acceptance extends it, and voids any rejection seen
+                    // before.
                     windows.insert(
                         (session, region),
                         Window { accepted_ms, rejected_ms: None, logout_region, region },
@@ -117,7 +120,8 @@ impl Exposure {
     }
 }
 
-/// Whether the session was accepted or rejected. `None` if the response says neither, as with a timeout.
+/// Returns whether a response accepted or rejected the session. Returns `None` if it did neither, as with a
+/// timeout.
 fn is_accepted(answer: &Answer) -> Option<bool> {
     match answer {
         Answer::Acknowledged { .. } | Answer::Partly { .. } | Answer::Read { shown: Shown::Live(_), .. } => {

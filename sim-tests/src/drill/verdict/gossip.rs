@@ -1,10 +1,11 @@
-//! What the nodes spend on keeping in touch.
+//! Measures the network traffic that nodes spend on gossip.
 
 use std::collections::BTreeMap;
 
 use crate::record::{Happening, Phase};
 
-/// The mean of all nodes between their last two samples before the heal. None at the core level.
+/// Describes the mean gossip rate and link count per node, measured between each node's last two samples
+/// before the heal phase. Returns `None` at the core level, which does not count gossip bytes.
 pub(super) fn describe(timeline: &[(u64, Happening)]) -> Option<String> {
     let mut samples: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (at_us, happening) in
@@ -16,6 +17,8 @@ pub(super) fn describe(timeline: &[(u64, Happening)]) -> Option<String> {
     }
     let last = |samples: &Vec<(u64, u64, usize)>| {
         let [(from_us, before, _), (until_us, after, links)] = samples.last_chunk()?;
+        // Bytes per microsecond times 1,000 gives KB/s. A node whose counter went back, as after a restart,
+        // is skipped.
         Some((after.checked_sub(*before)? as f64 * 1e3 / (until_us - from_us) as f64, *links as f64))
     };
     let (rates, links): (Vec<f64>, Vec<f64>) = samples.values().filter_map(last).unzip();

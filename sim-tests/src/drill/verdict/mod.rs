@@ -1,4 +1,5 @@
-//! What a drill showed, for a person who decides.
+//! Summarizes the runs of a drill for an operator: violations, convergence time, logout exposure and
+//! availability.
 
 mod calls;
 mod converge;
@@ -16,27 +17,29 @@ use crate::prose::{Names, count, duration, fault, held_back};
 use crate::record::{Answer, Happening, Outcome};
 use crate::{Failing, RunError};
 
-/// What all runs of a drill showed together.
+/// The combined results of all runs of a drill.
 #[derive(Debug, Default)]
 pub struct Verdict {
     runs: u64,
     simulated_us: u64,
     writes_acknowledged: u64,
     converged_ms_max: Option<u64>,
-    /// Runs that held as far as they went, and ended before the comparison.
+    /// The number of runs that violated no invariant, but ended before the comparison phase because of
+    /// deferred writes.
     held_back: u64,
-    /// Planned faults that could not be applied, over all runs.
+    /// The number of planned faults that could not be applied, over all runs.
     skipped_faults: u64,
+    /// The seed and the failure message of each failed run.
     failures: Vec<(u64, String)>,
-    /// Of the first run that has reported it.
+    /// The description of gossip traffic, from the first run that measured it.
     gossip: Option<String>,
-    /// By region: calls while all was well, and while something was wrong.
+    /// The request results by region index: first those sent with no fault, then those sent during a fault.
     calls: BTreeMap<usize, (Calls, Calls)>,
     exposures: Exposures,
 }
 
 impl Verdict {
-    /// Counts a run, whose timeline must have been kept.
+    /// Adds a finished run to the verdict. The run must have kept its timeline.
     pub fn add(&mut self, plan: &Plan, outcome: &Outcome) {
         self.runs += 1;
         self.simulated_us += outcome.simulated_us;
@@ -53,6 +56,7 @@ impl Verdict {
         self.converged_ms_max = self.converged_ms_max.max(converge::took_ms(&outcome.timeline));
         self.gossip = self.gossip.take().or_else(|| gossip::describe(&outcome.timeline));
         self.held_back += u64::from(outcome.is_held_back && outcome.violation.is_none());
+        // A violation stops the run, so its remaining faults were not skipped but never reached.
         if outcome.violation.is_none() {
             self.skipped_faults += (plan.faults.len() as u64).saturating_sub(outcome.faults_begun);
         }
@@ -62,19 +66,21 @@ impl Verdict {
         self.exposures.add(plan, &requests);
     }
 
-    /// Counts a run that could not be finished, a panic of the product included.
+    /// Adds a run that could not finish, for example because the simulated code panicked. It counts as a
+    /// failure.
     pub fn add_unfinished(&mut self, seed: u64, error: &RunError) {
         self.runs += 1;
         self.failures.push((seed, error.to_string()));
     }
 
-    /// The first seed that broke a promise.
+    /// Returns the seed of the first failure that was recorded, if any.
     #[must_use]
     pub fn failed_seed(&self) -> Option<u64> {
         self.failures.first().map(|(seed, _)| *seed)
     }
 
-    /// Everything in words; `plan` is one of the runs' plans.
+    /// Formats the verdict as lines of text. `plan` can be the plan of any run, because all runs have the
+    /// same cluster and faults.
     #[must_use]
     pub fn lines(&self, plan: &Plan) -> Vec<String> {
         let mut lines = vec![self.done(plan)];

@@ -5,17 +5,18 @@ use std::collections::BTreeMap;
 use crate::plan::{Plan, PlannedOperation};
 use crate::record::{Answer, Happening, Phase};
 
-/// A request that has completed.
+/// A planned request, together with its result and timing.
 pub(super) struct Request<'a> {
     pub(super) planned: &'a PlannedOperation,
     pub(super) answer: &'a Answer,
     pub(super) sent_us: u64,
     pub(super) answered_us: u64,
-    /// Whether a fault was active when it was sent.
+    /// Whether a fault was active when the request was sent.
     pub(super) during_fault: bool,
 }
 
-/// The planned requests, in the order of their responses. Those of the liveness phase are not planned.
+/// Returns a run's completed requests in the order of their responses. Omits the requests of the liveness
+/// phase, which are not in the plan.
 pub(super) fn of_run<'a>(plan: &'a Plan, timeline: &'a [(u64, Happening)]) -> Vec<Request<'a>> {
     let mut active_faults = 0_usize;
     let mut healed = false;

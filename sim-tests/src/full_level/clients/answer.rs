@@ -1,23 +1,23 @@
-//! What an answer of the client library means for the oracle.
+//! Classifies the client library's errors for the oracle.
 //!
-//! A client that makes attempts of its own may have had one whose outcome nobody
-//! knows before the last one was refused. So its refused writes are unknown; only
-//! clients without attempts of their own tell for certain that nothing was changed.
+//! If a client retries, an attempt with an unknown outcome may precede the attempt that was rejected. So the
+//! outcome of its rejected writes is unknown. Only for clients without retries does a rejection prove that
+//! nothing changed.
 
 use sojourn_client::Error;
 
 use crate::record::Refusal;
 
-/// What a failed call says.
+/// What a failed request reveals about its effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failed {
-    /// Made at the replica of this id, and not confirmed.
+    /// The replica with this ID applied the write, but too few replicas confirmed it.
     Partly(u32),
     Refused(Refusal),
     Unknown,
 }
 
-/// Of a read: it has changed nothing, whatever happened.
+/// Classifies a failed read. It always counts as rejected, because a read changes nothing.
 pub(super) fn of_read(error: &Error) -> Failed {
     Failed::Refused(match error {
         Error::NotFound => Refusal::NotFound,
@@ -31,7 +31,7 @@ pub(super) fn of_read(error: &Error) -> Failed {
     })
 }
 
-/// Of a write by a client that makes further attempts of its own, or not.
+/// Classifies a failed write. `retries` says whether the client library may have made several attempts.
 pub(super) fn of_write(error: &Error, retries: bool) -> Failed {
     if let Error::Partial(partial) = error {
         let replica = partial.details.metadata.get("replica_id").and_then(|id| id.parse().ok());
@@ -50,7 +50,8 @@ pub(super) fn of_write(error: &Error, retries: bool) -> Failed {
         | Error::InvalidArgument(_)
         | Error::LimitExceeded(_)
         | Error::PermissionDenied(_) => of_read(error),
-        // The node's own words; without them the connection broke, and nobody knows when.
+        // A reason shows that the node itself rejected the write. Without one, the connection broke at an
+        // unknown point.
         Error::Unavailable(details) | Error::Overloaded(details) => {
             let unapplied = !details.metadata.contains_key("applied") && !details.reason.is_empty();
             if unapplied { Failed::Refused(Refusal::Unavailable) } else { Failed::Unknown }

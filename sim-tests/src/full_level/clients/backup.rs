@@ -1,5 +1,5 @@
-//! An operator who makes a backup and restores it later. The invariants then judge that no session came back and no write
-//! was undone.
+//! An operator that creates a backup and later restores it. The invariants then check that no revoked session
+//! came back and no write was undone.
 
 use std::time::Duration;
 
@@ -7,10 +7,11 @@ use super::Clients;
 use crate::full_level::board::Backup;
 use crate::full_level::content::NAMESPACE;
 
-/// Sets its random numbers apart from others'.
+/// Gives this client a random number stream that differs from those of other clients.
 const SEED: u64 = 0xbac4 << 40;
 
-/// Other faults may keep either step from finishing. What it has done until then counts.
+/// The time limit for the export and for the import. Other faults can keep either from finishing, in which
+/// case the partial result is used.
 const STEP_MAX: Duration = Duration::from_secs(30);
 
 pub(super) async fn operate(shared: Clients) {

@@ -1,7 +1,7 @@
-//! Browsers of web applications that keep their sessions by the protocol of Redis.
+//! Simulates the users of web applications that store their sessions over the Redis protocol.
 //!
-//! Each round is a session of its own. A request in one region reads it and saves it late, while another one in another
-//! region logs out. Once all regions agree, no session may be back.
+//! Each round uses a new session. A request in one region reads the session and saves it later, while a
+//! request in another region logs out. After all regions have converged, no logged-out session may exist.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use super::redis::{Connection, express_key};
 use super::{Clients, PAUSE, Stage};
 use crate::record::{Happening, RedisReply};
 
-/// How far the late save and the logout are apart at most, in milliseconds.
+/// The maximum time between the stale write and the logout, in milliseconds.
 const APART_MS: u64 = 120;
-/// Keys that are asked for at once in the end.
+/// The number of keys per `MGET` in the final check.
 const KEYS_AT_ONCE: usize = 500;
 
-/// Plays all browsers of the region, and looks in the end whether a session is back.
+/// Runs all browsers of the region, and finally checks that no logged-out session came back.
 #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
 pub(super) async fn play(shared: Clients) {
     for number in 0..shared.plan.shape.redis_browsers {
@@ -33,7 +33,7 @@ pub(super) async fn play(shared: Clients) {
     shared.board.state.lock().redis_checked += 1;
 }
 
-/// The first of some keys that is there.
+/// Returns the index of the first of `keys` that exists. Retries until the read succeeds.
 async fn back(shared: &Clients, keys: &[String]) -> Option<usize> {
     loop {
         if let Some(mut store) = open(shared, shared.region).await
@@ -55,19 +55,21 @@ async fn browse(shared: Clients, number: u16) {
             return;
         }
         let key = express_key(&format!("browser-{}-{number}-round-{round}", shared.region));
-        // What a fault has broken is begun anew, with another session.
+        // If a fault interrupted the round, wait and continue with a new session.
         if race(&shared, &key, &mut rng).await.is_none() {
             tokio::time::sleep(PAUSE).await;
         }
     }
 }
 
-/// One session. None: a request got no answer.
+/// Creates a session, and races its logout against a save in another region. Returns `None` if a connection,
+/// the setup or the save fails.
 async fn race(shared: &Clients, key: &str, rng: &mut StdRng) -> Option<()> {
     let regions = shared.plan.shape.regions.len();
     let elsewhere = (shared.region + rng.random_range(1..regions)) % regions;
     let (mut here, mut there) = (open(shared, shared.region).await?, open(shared, elsewhere).await?);
     here.ask(&format!("SET {key} {} EX 600", r#"'{"user":"ada"}'"#)).await?;
+    // The save is a stale write only if the other region has loaded the session first.
     if there.ask(&format!("GET {key}")).await? == RedisReply::Nil {
         return Some(());
     }
@@ -88,7 +90,7 @@ async fn race(shared: &Clients, key: &str, rng: &mut StdRng) -> Option<()> {
     saved.map(drop)
 }
 
-/// Connects to the first node of a region.
+/// Opens a Redis connection to the first node of `region`.
 async fn open(shared: &Clients, region: usize) -> Option<Connection> {
     let node = shared.nodes.lock().iter().find(|node| node.region == region).cloned()?;
     Connection::open(shared, &node).await

@@ -1,4 +1,4 @@
-//! One planned call through the client library.
+//! Sends one planned request through the client library.
 
 use sojourn_client::{CausalToken, Client, Consistency, Durability, Error, SessionId as Secret};
 use sojourn_proto::session::v1 as pb;
@@ -7,31 +7,31 @@ use super::super::content::{NAMESPACE, changes, content, wire_changes};
 use crate::plan::{self, Action, PlannedOperation, Shape};
 use crate::record::{IdName, Shown};
 
-/// A call that succeeded.
+/// The result of a successful request.
 pub(super) struct Done {
-    /// Who answered, or made the write.
+    /// The ID of the replica that served the read or accepted the write.
     pub(super) replica: u32,
     pub(super) token: CausalToken,
-    /// Of a read.
+    /// The session state that a read returned, or `None` for a write.
     pub(super) shown: Option<Shown>,
-    /// Of a creation or a rotation.
+    /// The new session ID after a creation or a rotation.
     pub(super) id: Option<Secret>,
 }
 
-/// What a call is made with.
+/// A planned operation, with everything needed to send it.
 pub(super) struct Call<'a> {
     pub(super) client: &'a Client,
     pub(super) shape: &'a Shape,
     pub(super) operation: &'a PlannedOperation,
     pub(super) number: usize,
-    /// The session, unless it is being made.
+    /// The session ID to present, or `None` if the action needs none.
     pub(super) id: Option<&'a Secret>,
-    /// Its name.
+    /// Which of the session's IDs is presented.
     pub(super) shows: IdName,
     pub(super) token: Option<CausalToken>,
 }
 
-/// The idempotency key of an operation; a rotation's must not be short.
+/// Returns an operation's idempotency key. The key is deliberately long, because rotations reject short keys.
 pub(super) fn key(number: usize) -> String {
     format!("operation number {number}")
 }
@@ -107,7 +107,8 @@ impl Call<'_> {
         Ok(self.done_elsewhere(replica))
     }
 
-    /// In another partition than the session's, of which the answer says nothing.
+    /// Builds the result of a write to the global partition. Its response has no token for the session's
+    /// partition, so the request's token is kept.
     fn done_elsewhere(&self, replica: u32) -> Done {
         Done { replica, token: self.token.clone().unwrap_or_default(), shown: None, id: None }
     }
@@ -119,7 +120,8 @@ impl Call<'_> {
         Ok(Done { replica: updated.replica_id, token: updated.token, shown: None, id: None })
     }
 
-    /// The same change once more, for the node that made it; none for what is no change.
+    /// Builds a retry of this update with the same idempotency key. Returns `None` unless the action changes
+    /// an attribute, a counter or a set.
     pub(super) fn repetition(&self) -> Option<pb::UpdateRequest> {
         let options = pb::WriteOptions { idempotency_key: key(self.number).into(), ..Default::default() };
         Some(pb::UpdateRequest {
@@ -152,7 +154,7 @@ impl Call<'_> {
     }
 }
 
-/// Gives a write what all writes have.
+/// Applies the planned consistency level, durability, timeout and causal token to a write.
 fn set<C: Write>(call: C, with: &Call<'_>) -> C {
     let call = call.levels(with.level(), with.durability(), with.timeout_ms());
     match &with.token {
@@ -161,7 +163,7 @@ fn set<C: Write>(call: C, with: &Call<'_>) -> C {
     }
 }
 
-/// What all writes of the client library have in common.
+/// The options that all write builders of the client library support.
 trait Write: Sized {
     fn levels(self, level: Consistency, durability: Durability, timeout_ms: u32) -> Self;
     fn show(self, token: &CausalToken) -> Self;
@@ -183,9 +185,12 @@ macro_rules! writes {
 
 writes!(CreateCall, UpdateCall, TouchCall, RotateCall, RevokeCall, EndAllSessionsCall, EndNamespaceCall);
 
-/// A token that names writes nobody has made: those of a start of replica 1 that is yet to come, and so is not retired.
+/// Returns a token for writes that never happened. Its origin is a future incarnation of replica 1, which
+/// cannot have been retired.
 pub(super) fn forged(partition: u16) -> CausalToken {
     let mut bytes = vec![1];
+    // After the version byte come five varints: the partition, the number of origins, the replica ID, the
+    // incarnation and the sequence number.
     for mut value in [u64::from(partition), 1, 1, u32::MAX.into(), 1 << 40] {
         while value >= 0x80 {
             bytes.push((value & 0x7f) as u8 | 0x80);

@@ -1,4 +1,4 @@
-//! Many calls at once, while a region is under load.
+//! Sends many concurrent requests while an overload fault targets the region.
 
 use std::time::Duration;
 
@@ -6,15 +6,15 @@ use sojourn_client::{Changes, Client, SessionId};
 
 use super::Clients;
 
-/// Calls under way at the same time.
+/// The number of concurrent request loops.
 const CALLERS: u32 = 32;
-/// Of its own, so that the load's sessions are nobody else's.
+/// A separate namespace, so that the load does not affect the plan's sessions.
 const NAMESPACE: &str = "load";
 const PAUSE: Duration = Duration::from_millis(10);
-/// Ids that nobody made, shown at once.
+/// The number of nonexistent session IDs in each batch read.
 const MADE_UP: u32 = 100;
 
-/// Waits for load to be asked for, again and again.
+/// Generates load whenever an overload fault targets this region.
 #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
 pub(super) async fn make(shared: Clients) {
     let mut overload = shared.board.overload.subscribe();
@@ -32,19 +32,19 @@ pub(super) async fn make(shared: Clients) {
             (0..CALLERS).map(|_| tokio::spawn(call(shared.clone(), client.clone()))).collect();
         callers.push(tokio::spawn(show_made_up_ids(shared.clone(), client.clone())));
         for caller in callers {
-            // A caller that panicked ends the simulation by itself.
+            // Ignore the result, because a panic in a worker already ends the simulation.
             let _ = caller.await;
         }
     }
 }
 
-/// Other replicas must be asked for each of them.
+/// Reads nonexistent sessions until the overload ends. Each read causes a lookup on the other replicas.
 async fn show_made_up_ids(shared: Clients, client: Client) {
     let mut shown = 0;
     while *shared.board.overload.borrow() == Some(shared.region) {
         let ids: Vec<SessionId> = (shown..shown + MADE_UP).map(|it| format!("nobody-{it}").into()).collect();
         shown += MADE_UP;
-        // Whatever is said of them: what matters is the others.
+        // The results do not matter. These reads only compete with the other requests.
         drop(client.batch_get(NAMESPACE, &ids).await);
         tokio::time::sleep(PAUSE).await;
     }
@@ -64,7 +64,7 @@ async fn call(shared: Clients, client: Client) {
         if answered {
             shared.board.state.lock().load_answers += 1;
         }
-        // Calls that are refused at once must not stop time.
+        // Always sleep, or requests that fail immediately would keep simulated time from advancing.
         tokio::time::sleep(PAUSE).await;
     }
 }

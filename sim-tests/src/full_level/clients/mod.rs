@@ -1,4 +1,4 @@
-//! The plan's clients: tasks on one host in each region.
+//! The simulated clients, which run as tasks on one host per region.
 
 mod answer;
 mod backup;
@@ -34,19 +34,19 @@ use crate::plan::{
 };
 use crate::record::{Answer, Happening, IdName, Tale};
 
-/// Between two attempts to connect, and two looks at who a replica is.
+/// The delay before a client retries a failed step, such as connecting or resolving a replica ID.
 const PAUSE: Duration = Duration::from_millis(200);
-/// How often a replica that nobody knows yet is looked up.
+/// How many times a client tries to resolve a replica ID that the observer has not seen yet.
 const LOOKS: u32 = 40;
-/// How long a call of the liveness phase may take.
+/// The timeout of each request in the liveness phase.
 const LIVENESS_TIMEOUT_MS: u64 = 15_000;
 
-/// The clients' host of a region.
+/// Returns the name of the host that runs a region's clients.
 pub(super) fn host(region: &str) -> String {
     format!("clients-{region}")
 }
 
-/// What all clients of a region share.
+/// The configuration and handles that all clients of a region share.
 #[derive(Clone)]
 pub(super) struct Clients {
     pub(super) plan: Arc<Plan>,
@@ -54,24 +54,24 @@ pub(super) struct Clients {
     pub(super) wire: Wire,
     pub(super) board: Arc<Board>,
     pub(super) tls: TlsConfig,
-    /// Those of a client without a grant for their namespace.
+    /// The TLS configuration of a client that has no grant for the plan's namespace.
     pub(super) stranger: TlsConfig,
     pub(super) region: usize,
-    /// All nodes, those that faults add included.
+    /// All nodes, including those that faults add later.
     pub(super) nodes: Arc<Mutex<Vec<Arc<SimNode>>>>,
 }
 
-/// One client.
+/// A simulated client that sends its requests through the client library.
 struct User {
     shared: Clients,
-    /// Its number in the plan; none for the one that speaks after the heal.
+    /// The client's index in the plan, or `None` for the client of the liveness phase.
     number: Option<u16>,
     client: Client,
     insiders: BTreeMap<NodeId, Insider>,
 }
 
 impl Clients {
-    /// Runs all clients of the region.
+    /// Runs all clients of the region. This future never completes.
     #[allow(clippy::disallowed_methods, reason = "tasks of a simulated host")]
     pub(super) async fn run(self) {
         let shape = &self.plan.shape;
@@ -103,6 +103,8 @@ impl Clients {
         self.plan.shape.regions.get(self.region).map_or("", |region| region.name.as_str())
     }
 
+    /// Connects the client library, and retries until it succeeds. The nodes of the local region are listed
+    /// first.
     async fn connect(&self, retries: u32, seed: u64) -> Client {
         let network = SimNetwork { wire: self.wire.clone(), host: host(self.region_name()), follows: true };
         let environment = Environment::simulated(Arc::new(network), self.plan.seed ^ seed);
@@ -119,7 +121,7 @@ impl Clients {
         }
     }
 
-    /// Who a replica is; waits until somebody knows.
+    /// Returns the node with the given replica ID. Waits a limited time for the observer to learn the ID.
     async fn node_of(&self, replica: u32) -> Option<NodeId> {
         for _ in 0..LOOKS {
             if let Some(node) = self.board.state.lock().replicas.get(&replica) {
@@ -133,7 +135,8 @@ impl Clients {
 
 impl User {
     async fn connect(shared: Clients, number: Option<u16>) -> Self {
-        // Every other client leaves no attempt to the library, so that its answers are certain.
+        // Half of the clients disable the library's retries, so that the outcome of their requests is
+        // unambiguous.
         let retries = if number.is_none_or(may_send_elsewhere) { 4 } else { 0 };
         let seed = u64::from(number.unwrap_or(u16::MAX - shared.region as u16)) << 40;
         let client = shared.connect(retries, seed).await;
@@ -144,7 +147,8 @@ impl User {
         Self { shared, number, client, insiders: BTreeMap::new() }
     }
 
-    /// Makes the planned calls of this client, each when it is due and the one before is over.
+    /// Sends this client's planned requests sequentially, each no earlier than its planned time. Stops when
+    /// the chaos phase ends.
     async fn live(&mut self) {
         let board = self.shared.board.clone();
         let stage = board.wait_for(|stage| *stage > Stage::Start).await;
@@ -165,7 +169,7 @@ impl User {
         board.state.lock().clients_done += 1;
     }
 
-    /// Makes, changes and reads a session once all faults are over.
+    /// Creates, updates and reads a new session during the liveness phase.
     async fn speak_after_heal(&mut self) {
         let board = self.shared.board.clone();
         board.wait_for(|stage| *stage >= Stage::Liveness).await;
@@ -194,10 +198,11 @@ impl User {
     async fn perform(&mut self, number: usize, operation: &PlannedOperation) {
         let shared = self.shared.clone();
         let known = shared.board.state.lock().sessions.get(&operation.session).cloned();
+        // Skip a creation if the session exists, and any other operation if it does not.
         if known.is_none() != (operation.action == Action::Create) {
             return;
         }
-        // Of a session that is yet to be made nobody knows the partition, which a token names.
+        // A forged token must name a partition, which is unknown until the session has been created.
         if known.is_none() && operation.token == Token::Forged {
             return;
         }
@@ -240,6 +245,7 @@ impl User {
         }
     }
 
+    /// Stores the ID and causal token from a response, and converts the outcome to the recorder's type.
     async fn conclude(
         &self,
         number: usize,
@@ -262,7 +268,7 @@ impl User {
                 if let sojourn_client::Error::Partial(partial) = &error
                     && operation.action == Action::Create
                 {
-                    // It is made, and spreads.
+                    // The session was created despite the error, and will be replicated.
                     self.remember(number, operation, partial.new_id.as_ref(), &partial.token);
                 }
                 answer::of_write(&error, self.number.is_none_or(may_send_elsewhere))
@@ -277,7 +283,7 @@ impl User {
         }
     }
 
-    /// A node has said that an id was replaced.
+    /// Marks a session ID as replaced, after a node has rejected it as rotated.
     fn forget(&self, session: SessionId, id: IdName) {
         if let Some(known) = self.shared.board.state.lock().sessions.get_mut(&session) {
             known.ids.refuse(id);
@@ -308,7 +314,7 @@ impl User {
         }
     }
 
-    /// Sends a change a second time, to the node that made it: keys are known to that one only.
+    /// Resends an update to the node that applied it, because only that node knows the idempotency key.
     async fn repeat(
         &mut self,
         number: usize,
@@ -337,7 +343,7 @@ impl User {
     }
 }
 
-/// Sets the policy that the plan asks for, at every node before anything goes wrong.
+/// Sets the plan's session limit on every node, before any fault starts.
 async fn set_policy(client: &Client, sessions_max: Option<u64>) {
     let Some(sessions_max) = sessions_max else { return };
     let policy = || Policy { sessions_max: Some(sessions_max), ..Policy::default() };
@@ -345,7 +351,7 @@ async fn set_policy(client: &Client, sessions_max: Option<u64>) {
         let call = client.set_policy(NAMESPACE, "", policy());
         call.consistency(sojourn_client::Consistency::All).durability(sojourn_client::Durability::Synced)
     };
-    // Nodes that are still joining refuse it.
+    // Retry, because nodes that are still joining reject the request.
     while set().await.is_err() {
         tokio::time::sleep(PAUSE).await;
     }

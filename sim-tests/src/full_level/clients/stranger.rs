@@ -1,5 +1,7 @@
-//! A client of another tenant (I24): it has a certificate, and the ids of sessions in a namespace that it has no grant for.
-//! Whatever fails meanwhile, it gets and changes nothing there, and is not told what became of a session.
+//! A client of another tenant, for invariant I24. It has a valid certificate, and knows session IDs in a
+//! namespace for which it has no grant.
+//!
+//! Whatever faults occur, it must not be able to read or change those sessions, or learn their state.
 
 use std::time::Duration;
 
@@ -10,16 +12,17 @@ use super::super::content::NAMESPACE;
 use super::Clients;
 use crate::record::Happening;
 
-/// The name in its certificate.
+/// The name in the unauthorized client's certificate.
 pub(in crate::full_level) const NAME: &str = "stranger";
 
-/// Between two attempts.
+/// The interval between access attempts.
 const PAUSE: Duration = Duration::from_millis(1_500);
 const TIMEOUT_MS: u32 = 2_000;
-/// Sets its random numbers apart from others'.
+/// Gives this client a random number stream that differs from those of other clients.
 const SEED: u64 = 0x57a6 << 40;
 
-/// Tries until the end of the run.
+/// Tries to access sessions until the run ends, and records a violation if a response reveals anything about
+/// a session.
 pub(super) async fn intrude(shared: Clients) {
     let board = shared.board.clone();
     let client = shared.connect(0, SEED + shared.region as u64).await;
@@ -34,7 +37,7 @@ pub(super) async fn intrude(shared: Clients) {
         let Some(id) = id else { continue };
         let (what, outcome) = attempt_of(&client, &id, attempt).await;
         let got = match outcome {
-            // Nothing was said of the session.
+            // These errors reveal nothing about the session.
             Err(
                 Error::PermissionDenied(_)
                 | Error::Unavailable(_)
@@ -49,6 +52,8 @@ pub(super) async fn intrude(shared: Clients) {
     }
 }
 
+/// Tries to read, update or revoke a session, depending on `attempt`. Returns a description of the action and
+/// its result.
 async fn attempt_of(client: &Client, id: &SessionId, attempt: usize) -> (&'static str, Result<(), Error>) {
     match attempt % 3 {
         0 => ("read a session", client.get(NAMESPACE, id).timeout_ms(TIMEOUT_MS).await.map(drop)),

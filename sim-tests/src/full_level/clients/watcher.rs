@@ -1,5 +1,5 @@
-//! Follows the change feed of a region, as an application does that keeps copies, and
-//! takes it up from its cursor again and again.
+//! Consumes a region's change feed, like an application that mirrors sessions. The client repeatedly
+//! disconnects and resumes from its cursor.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,14 +10,14 @@ use super::{Clients, PAUSE};
 use crate::plan::{BORN, SessionId, operation_of};
 use crate::record::{FeedEvent, Happening};
 
-/// After so many batches of events the feed is dropped and begun anew at its cursor.
+/// The client reconnects from its cursor after this many batches of events.
 const BATCHES_MAX: usize = 8;
-/// How long the beginning may take before it is tried again.
+/// How long opening the feed may take before the client retries.
 const BEGIN_TIMEOUT_MS: u32 = 5_000;
-/// Sets the random numbers of this client apart from others'.
+/// Gives this client a random number stream that differs from those of other clients.
 const SEED: u64 = 0xfeed << 40;
 
-/// Tells what the feed tells, until the end of the run.
+/// Records the change feed's events until the run ends.
 pub(super) async fn follow(shared: Clients) {
     let client = shared.connect(0, SEED + shared.region as u64).await;
     let mut follower = Follower { shared, sessions: BTreeMap::new(), ended: BTreeSet::new() };
@@ -25,7 +25,7 @@ pub(super) async fn follow(shared: Clients) {
     follower.shared.board.state.lock().feeds_begun += 1;
     loop {
         for _ in 0..BATCHES_MAX {
-            // After an error it is over, and begun anew below.
+            // An error ends the watch, which is reopened below.
             let Some(Ok(events)) = watch.next().await else { break };
             events.iter().for_each(|event| follower.tell(event));
         }
@@ -43,11 +43,13 @@ async fn begin(client: &Client, cursor: WatchCursor) -> Watch {
     }
 }
 
+/// Maps change feed events to the plan's sessions and operations, and records them.
 struct Follower {
     shared: Clients,
-    /// The sessions whose creation was told.
+    /// The sessions whose creation event has arrived, by session key.
     sessions: BTreeMap<[u8; 16], SessionId>,
-    /// Those whose end was told before, since writes of different nodes come in any order.
+    /// The keys of sessions whose revocation arrived before their creation. Writes from different nodes can
+    /// arrive in any order.
     ended: BTreeSet<[u8; 16]>,
 }
 
@@ -70,6 +72,8 @@ impl Follower {
         }
     }
 
+    /// Returns the revocation event for `key`. If the session is not known yet, remembers the revocation and
+    /// returns `None`.
     fn end_of(&mut self, key: [u8; 16]) -> Option<FeedEvent> {
         let session = self.sessions.get(&key);
         if session.is_none() {
@@ -78,6 +82,8 @@ impl Follower {
         session.map(|session| FeedEvent::Revoked { session: *session })
     }
 
+    /// Maps `key` to its planned session. The value of the initial attribute identifies the operation that
+    /// created the session.
     fn learn(&mut self, key: [u8; 16], changed: &Changed) {
         let born = changed.attributes.iter().find(|change| change.name == BORN);
         let number = born.and_then(|change| operation_of(change.value.as_ref()?.as_bytes()));

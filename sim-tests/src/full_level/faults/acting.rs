@@ -1,4 +1,4 @@
-//! What a fault does while it acts.
+//! The interface of an injected fault, and the dispatch from a planned fault to its implementation.
 
 use std::sync::Arc;
 
@@ -8,26 +8,26 @@ use super::{disk, drain, fencing, membership, moving, network, power, restore};
 use crate::plan::{Fault, NodeId};
 use crate::run::RunError;
 
-/// Whether a fault is over.
+/// Whether a fault is still active after a tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Progress {
     GoesOn,
     Over,
 }
 
-/// A fault that acts.
+/// An injected fault, which is advanced on every tick until it finishes.
 pub(super) trait Acting {
-    /// Whether it has changed something by now.
+    /// Returns whether the fault has had an effect so far.
     fn is_felt(&self, world: &World) -> bool;
 
-    /// Goes on by one tick; `ending` once its time is over.
+    /// Advances the fault by one tick. `ending` is true once the fault's planned duration has elapsed.
     ///
     /// # Errors
-    /// If the simulation cannot go on.
+    /// Returns an error if the simulation cannot continue.
     fn go_on(&mut self, world: &mut World, ending: bool) -> Result<Progress, RunError>;
 }
 
-/// A fault that is done with something at its end, in one step.
+/// A fault that needs no work while it is active, and is reverted in one step.
 pub(super) struct Simple<F, E> {
     pub(super) is_felt: F,
     pub(super) end: E,
@@ -47,10 +47,10 @@ impl<F: Fn(&World) -> bool, E: FnMut(&mut World)> Acting for Simple<F, E> {
     }
 }
 
-/// A fault in hand; none if it does not apply now.
+/// An injected fault, or `None` if the fault does not apply to the cluster's current state.
 pub(super) type Begun = Option<Box<dyn Acting>>;
 
-/// Lets a fault begin.
+/// Injects a planned fault by dispatching to the module for its kind.
 pub(super) fn begin(world: &mut World, number: usize, fault: &Fault) -> Result<Begun, RunError> {
     Ok(match fault {
         Fault::RegionCut { .. }
@@ -94,7 +94,8 @@ pub(super) fn begin(world: &mut World, number: usize, fault: &Fault) -> Result<B
 }
 
 impl World {
-    /// A node that runs and that no other fault has; it is claimed.
+    /// Claims a node for exclusive use by one fault. Returns `None` if the node is not running or is already
+    /// claimed.
     pub(super) fn claim(&mut self, id: NodeId) -> Option<Arc<SimNode>> {
         let node = self.node(id).filter(|node| node.is_running())?;
         self.claimed.insert(id).then_some(node)

@@ -1,4 +1,4 @@
-//! Faults of a node's disk.
+//! Disk faults: failed syncs, full or failing disks, slow disks, bit flips and restored copies.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use crate::record::{Happening, LostDisk};
 pub(super) fn begin(world: &mut World, number: usize, fault: &Fault) -> Begun {
     match fault {
         Fault::FailedSync { node } => broken(world, *node, |node| node.disk.lock().fail_next_sync()),
-        // Not a byte more than it has.
+        // A limit of zero keeps the disk from growing at all.
         Fault::DiskFull { node } => broken(world, *node, |node| node.disk.lock().set_bytes_max(Some(0))),
         Fault::DiskError { node } => broken(world, *node, |node| node.disk.lock().set_failing(true)),
         Fault::SlowDisk { node, by_ms } => {
@@ -36,7 +36,7 @@ pub(super) fn begin(world: &mut World, number: usize, fault: &Fault) -> Begun {
     }
 }
 
-/// A disk that refuses; the node is restarted with a sound one at the end.
+/// Makes a node's disk fail by calling `fail`. When the fault ends, the node restarts with a working disk.
 fn broken(world: &mut World, node: NodeId, fail: impl Fn(&SimNode)) -> Begun {
     let node = world.claim(node)?;
     let before = node.refusals.load(Ordering::Relaxed);
@@ -59,6 +59,7 @@ fn mend(node: &SimNode) {
     disk.set_bytes_max(None);
 }
 
+/// Cuts a node's power and flips one bit of a stored record. The node restarts when the fault ends.
 fn flip(world: &mut World, number: usize, node: NodeId) -> Begun {
     let records = world.node(node)?.disk.lock().keys(Tree::Records);
     let turn = (world.plan.seed as usize).wrapping_add(number.wrapping_mul(7_919));
@@ -70,7 +71,8 @@ fn flip(world: &mut World, number: usize, node: NodeId) -> Begun {
     acting
 }
 
-/// Starts a node from a copy of its disk, except for the tree that is `kept`.
+/// Copies a node's disk now, and restarts the node from that copy when the fault ends. `preserved_tree` keeps
+/// its latest content instead.
 fn restore(world: &mut World, number: usize, node: NodeId, kept: Option<Tree>) -> Begun {
     let node = world.claim(node)?;
     let backup = node.disk.lock().copy();

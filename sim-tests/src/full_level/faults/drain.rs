@@ -1,4 +1,4 @@
-//! Nodes that hand over what they hold before they go or come back.
+//! Faults that drain a node, and then either remove or reactivate it.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::plan::Fault;
 use crate::record::{Happening, LostDisk, NodeState};
 use crate::run::RunError;
 
-/// How long a removed node may take to end itself.
+/// How long a removed node may take to exit.
 const END_US_MAX: u64 = 10_000_000;
 
 pub(super) fn begin(world: &mut World, fault: &Fault) -> Begun {
@@ -25,7 +25,7 @@ pub(super) fn begin(world: &mut World, fault: &Fault) -> Begun {
     Some(Box::new(Drain { node, replica, for_good, has_handed_over: false, step: Step::Drains(drained) }))
 }
 
-/// Asks for a change; says how many will have been made once it is.
+/// Queues a change of a member's state, and returns the change's sequence number.
 fn ask(world: &World, replica: ReplicaId, state: MemberState) -> u64 {
     world.board.ask_for(Change::SetState { replica, state })
 }
@@ -33,27 +33,28 @@ fn ask(world: &World, replica: ReplicaId, state: MemberState) -> u64 {
 struct Drain {
     node: Arc<SimNode>,
     replica: ReplicaId,
-    /// It is removed once it has handed over.
+    /// Whether to remove the node after its handover, instead of reactivating it.
     for_good: bool,
     has_handed_over: bool,
     step: Step,
 }
 
 enum Step {
-    /// Until so many changes have been made.
+    /// Waiting for the drain change with this sequence number to complete.
     Drains(u64),
-    /// Since then.
+    /// Waiting for the handover, which started at this time in microseconds.
     HandsOver(u64),
-    /// Until so many changes have been made.
+    /// Waiting for the reactivation with this sequence number to complete, and for the node to be ready.
     ComesBack(u64),
-    /// Until so many changes have been made.
+    /// Waiting for the removal with this sequence number to complete.
     IsRemoved(u64),
-    /// Until then, or until it ends itself.
+    /// Waiting for the node to exit, until this deadline in microseconds.
     Ends(u64),
 }
 
 impl Drain {
-    /// Whether the node has said since a moment that it serves nothing, and that others hold what it had.
+    /// Returns whether the node has reported, after `since_us`, that it serves nothing and that other
+    /// replicas have all of its data.
     fn says_that_it_has_handed_over(&self, world: &World, since_us: u64) -> bool {
         let state = world.board.state.lock();
         state.reports.get(&self.node.id).is_some_and(|report| {

@@ -1,4 +1,5 @@
-//! Nodes that must not be let in: removed ones, wiped ones, copies of others.
+//! Faults that start a node that the cluster must reject: a removed node, a wiped or cloned disk, or a wrong
+//! cluster key.
 
 use std::sync::Arc;
 
@@ -13,7 +14,7 @@ use crate::plan::{Fault, NodeId};
 use crate::record::{Happening, LostDisk, NodeState};
 use crate::run::RunError;
 
-/// How long a node that can reach the others may take to be told that it must not run.
+/// How long the cluster may take to reject a node that can reach it.
 const REFUSAL_US_MAX: u64 = 20_000_000;
 
 pub(super) fn begin(world: &mut World, _number: usize, fault: &Fault) -> Result<Begun, RunError> {
@@ -56,7 +57,7 @@ pub(super) fn begin(world: &mut World, _number: usize, fault: &Fault) -> Result<
     })
 }
 
-/// A node that was added knocks, and must stay out.
+/// Tracks a newly added node that the cluster must reject permanently.
 fn knocks(world: &mut World, node: NodeId) -> Begun {
     world.claimed.insert(node);
     world.board.state.lock().outsiders.insert(node);
@@ -65,22 +66,22 @@ fn knocks(world: &mut World, node: NodeId) -> Begun {
     Some(Box::new(intruder))
 }
 
-/// What becomes of the node once the fault is over.
+/// What happens to the rejected node when the fault ends.
 enum After {
     StaysOut,
-    /// An operator removes the one it was; then it may come in as a new one.
+    /// An operator removes the node's old replica, and the node then joins as a new one.
     JoinsAnew {
         change: Change,
         asked: Option<u64>,
     },
 }
 
-/// A node that must be refused.
+/// A fault that runs a node that the cluster must reject, and records a fencing failure if the node serves.
 struct Intruder {
     node: Arc<SimNode>,
-    /// Before it is one.
+    /// The removal that must complete before the node tries to return.
     removal: Option<Removal>,
-    /// When it knocked, or when a fault of the network last kept it from being heard.
+    /// The start of the rejection timeout: when the node started, or when a network fault last affected it.
     began_us: Option<u64>,
     is_refused: bool,
     is_let_in: bool,
@@ -107,7 +108,8 @@ impl Intruder {
         }
     }
 
-    /// Lets the refused node in as a new one; true once it is.
+    /// Removes the node's old replica, and restarts the node as a new member. Returns `true` once the node is
+    /// ready.
     fn join_anew(&mut self, world: &mut World) -> bool {
         let After::JoinsAnew { change, asked } = &mut self.after else { return true };
         let change = change.clone();
@@ -119,7 +121,7 @@ impl Intruder {
             self.is_joining = true;
             world.start(&self.node);
         }
-        // It waits for the layout like any new node.
+        // Like any new node, it becomes ready only after it has joined the layout.
         self.node.state() == NodeState::Up
     }
 }
@@ -135,18 +137,19 @@ impl Acting for Intruder {
         if !self.is_refused && !self.is_joining {
             self.is_refused = matches!(self.node.life(), Life::Failed(_));
         }
-        // Once an operator has been asked to remove the one that it was, it may come in at any moment.
+        // Once the removal of its old replica has been requested, the node may legitimately join at any time.
         let may_join = matches!(self.after, After::JoinsAnew { asked: Some(_), .. });
         let must_be_refused = !self.is_refused && !may_join;
         let late = world.now_us() > began_us + REFUSAL_US_MAX;
-        // A copy may serve until somebody can tell it. An empty disk holds no id to serve under.
+        // A node with an old identity may serve until a peer rejects it. A wiped node has no replica ID, so
+        // it must never serve.
         let is_wiped = matches!(self.after, After::JoinsAnew { .. }) && !self.is_joining && !may_join;
         if is_wiped && !self.is_let_in && self.node.state() == NodeState::Up {
             self.is_let_in = true;
             world.tale.tell(Happening::FencingFailed { node: self.node.id });
         }
         if must_be_refused && world.wire.is_affected(self.node.host) {
-            // It cannot be told yet.
+            // A network fault may be keeping the rejection from arriving, so restart the timeout.
             self.began_us = Some(world.now_us());
         } else if must_be_refused && late && self.node.state() == NodeState::Up && !self.is_let_in {
             self.is_let_in = true;
@@ -158,7 +161,7 @@ impl Acting for Intruder {
         }
         if matches!(self.after, After::StaysOut) {
             world.cut_power(&self.node, Crash::Clean);
-            // Whatever it took while nobody could tell it is nobody's.
+            // Any writes that the node accepted before its rejection are lost.
             world.tale.tell(Happening::DiskLost { node: self.node.id, lost: LostDisk::All });
             self.node.set_state(NodeState::Removed);
         } else if !self.join_anew(world) {

@@ -1,4 +1,4 @@
-//! Faults that change who belongs to the cluster.
+//! Membership faults: adding, removing and replacing nodes, and losing a whole region.
 
 use std::sync::Arc;
 
@@ -13,9 +13,9 @@ use crate::plan::{Fault, NodeId};
 use crate::record::{Happening, LostDisk, NodeState};
 use crate::run::RunError;
 
-/// How long a node hands over what it holds before it is removed.
+/// How long a node drains before it is removed.
 const DRAIN_US: u64 = 4_000_000;
-/// How long a removed node may take to end itself.
+/// How long a removed node may take to exit.
 const END_US_MAX: u64 = 10_000_000;
 
 pub(super) fn begin(world: &mut World, _number: usize, fault: &Fault) -> Result<Begun, RunError> {
@@ -36,7 +36,7 @@ pub(super) fn begin(world: &mut World, _number: usize, fault: &Fault) -> Result<
     })
 }
 
-/// A new node with an empty disk and a name of its own.
+/// Adds a node with an empty disk and a new name.
 fn add(world: &mut World, region: usize) -> Result<NodeId, RunError> {
     let name = format!("{}-{}", world.region_name(region), world.of_region(region).len() + 1);
     world.add_node(name, region, SimDisk::new(), Key::Clusters)
@@ -56,7 +56,7 @@ impl Acting for Joining {
     }
 }
 
-/// The steps by which a node leaves: it drains, is removed, and ends itself.
+/// A node removal in progress. The node drains, is removed from the membership, and then exits.
 pub(super) struct Removal {
     pub(super) node: Arc<SimNode>,
     replica: ReplicaId,
@@ -64,18 +64,19 @@ pub(super) struct Removal {
 }
 
 enum Step {
-    /// Until so many changes have been made.
+    /// Waiting for the drain change with this sequence number to complete.
     Drains(u64),
-    /// Until then.
+    /// Letting the node hand over its partitions, until this time in microseconds.
     HandsOver(u64),
-    /// Until so many changes have been made.
+    /// Waiting for the removal with this sequence number to complete.
     IsRemoved(u64),
-    /// Until then, or until it ends itself.
+    /// Waiting for the node to exit, until this deadline in microseconds.
     Ends(u64),
 }
 
 impl Removal {
-    /// Only where its region has another node.
+    /// Starts removing a node. Returns `None` if the node cannot be claimed or its region has no other ready
+    /// node.
     pub(super) fn begin(world: &mut World, node: NodeId) -> Option<Self> {
         let (node, replica) = claim_dispensable(world, node)?;
         let change = Change::SetState { replica, state: MemberState::Draining };
@@ -83,7 +84,8 @@ impl Removal {
         Some(Self { node, replica, step })
     }
 
-    /// True once it is out.
+    /// Advances the removal by one tick. Returns `true` once the node has been removed, and has exited or
+    /// timed out.
     pub(super) fn go_on(&mut self, world: &mut World) -> bool {
         let (now_us, made) = (world.now_us(), world.board.state.lock().changes_made);
         match self.step {
@@ -100,7 +102,8 @@ impl Removal {
     }
 }
 
-/// A node that runs and without which its region still has another one, with its replica id.
+/// Claims a running node if its region has another ready, unclaimed node. Returns the node and its replica
+/// ID.
 pub(super) fn claim_dispensable(world: &mut World, node: NodeId) -> Option<(Arc<SimNode>, ReplicaId)> {
     let region = world.node(node)?.region;
     let others = world.of_region(region).into_iter().filter(|other| {
@@ -113,7 +116,7 @@ pub(super) fn claim_dispensable(world: &mut World, node: NodeId) -> Option<(Arc<
     Some((world.claim(node)?, replica))
 }
 
-/// The replica id under which a node was seen last.
+/// Returns the replica ID in a node's latest status report.
 pub(super) fn replica_of(world: &World, node: NodeId) -> Option<ReplicaId> {
     let replica = world.board.state.lock().reports.get(&node)?.replica;
     u16::try_from(replica).ok().filter(|replica| *replica > 0).map(ReplicaId)
@@ -142,7 +145,7 @@ impl Acting for Leaving {
     }
 }
 
-/// A node without its disk, which an operator removes; an empty one takes its name.
+/// Wipes a node's disk and requests its removal. When the fault ends, the node rejoins under the same name.
 fn replace(world: &mut World, node: NodeId) -> Begun {
     let (node, replica) = claim_dispensable(world, node)?;
     world.cut_power(&node, Crash::Clean);
@@ -154,7 +157,7 @@ fn replace(world: &mut World, node: NodeId) -> Begun {
 
 struct Replacement {
     node: Arc<SimNode>,
-    /// How many changes will have been made once the old node is out.
+    /// The sequence number of the change that removes the old replica.
     removed: u64,
     is_started: bool,
 }
@@ -177,7 +180,8 @@ impl Acting for Replacement {
     }
 }
 
-/// A region without its disks; only where most voters are elsewhere.
+/// Destroys all nodes and disks of a region. This requires at least three regions and a healthy cluster, so
+/// that a majority of the voters survives.
 fn lose(world: &mut World, region: usize) -> Begun {
     let lost: Vec<_> = world.of_region(region);
     let lost: Vec<_> = lost.into_iter().filter(|node| node.state() != NodeState::Removed).collect();
@@ -201,11 +205,12 @@ fn lose(world: &mut World, region: usize) -> Begun {
     Some(Box::new(Lost { lost, replicas, region, asked: None, joining: None }))
 }
 
+/// A destroyed region. When the fault ends, its nodes are removed and replaced with empty ones.
 struct Lost {
     lost: Vec<Arc<SimNode>>,
     replicas: Vec<ReplicaId>,
     region: usize,
-    /// How many changes will have been made once the old nodes are out.
+    /// The sequence number of the last removal, once the removals have been requested.
     asked: Option<u64>,
     joining: Option<Joining>,
 }

@@ -1,4 +1,4 @@
-//! Faults: when they begin, whether they were felt, when they end.
+//! Starts and ends the plan's faults, and records whether each fault had an effect.
 
 mod acting;
 mod disk;
@@ -18,7 +18,7 @@ use crate::plan::{FaultClass, Plan, PlannedFault};
 use crate::record::Happening;
 use crate::run::RunError;
 
-/// The plan's faults as they come and go.
+/// Starts, advances and ends the plan's faults as simulated time passes.
 pub(super) struct Faults {
     planned: VecDeque<(usize, PlannedFault)>,
     acting: Vec<Running>,
@@ -29,7 +29,7 @@ struct Running {
     class: FaultClass,
     ends_us: u64,
     is_observed: bool,
-    /// It has been told to end, and is about to.
+    /// Whether the fault's time is over. The fault can need more ticks to clean up.
     is_ending: bool,
     acting: Box<dyn Acting>,
 }
@@ -41,7 +41,8 @@ impl Faults {
         Self { planned: planned.into(), acting: Vec::new() }
     }
 
-    /// Lets time pass: faults begin, are felt, end.
+    /// Starts the faults that are due, records their effects, and advances or ends the active ones.
+    /// `chaos_start_us` is the origin of the plan's times.
     pub(super) fn go_on(&mut self, world: &mut World, began_us: u64) -> Result<(), RunError> {
         let now_us = world.now_us();
         while let Some((_, next)) =
@@ -70,6 +71,7 @@ impl Faults {
                 left.push(running);
                 continue;
             }
+            // Some faults, such as a restore, take effect only in their final step.
             if !running.is_observed && running.acting.is_felt(world) {
                 world.tale.tell(Happening::FaultObserved { fault: running.number, class: running.class });
             }
@@ -81,13 +83,13 @@ impl Faults {
         Ok(())
     }
 
-    /// Tells all faults to end; those to come do not begin.
+    /// Tells all active faults to end, and cancels those that have not started.
     pub(super) fn end_all(&mut self, world: &World) {
         self.planned.clear();
         self.acting.iter_mut().for_each(|running| running.ends_us = world.now_us());
     }
 
-    /// Whether none acts any longer.
+    /// Returns whether all started faults have ended.
     pub(super) fn is_over(&self) -> bool {
         self.acting.is_empty()
     }

@@ -1,4 +1,4 @@
-//! Nodes that come back at other addresses.
+//! A fault that stops nodes and restarts them at new addresses.
 
 use std::sync::Arc;
 
@@ -32,7 +32,8 @@ impl Acting for Moving {
         }
         if !self.has_moved {
             self.has_moved = true;
-            // All files are written before the first of them starts.
+            // Update all addresses before any node starts, so that each node's configuration has the new
+            // addresses of the others.
             let port = |node: &SimNode| PORT + u16::try_from(node.starts()).unwrap_or(u16::MAX - PORT);
             self.nodes.iter().for_each(|node| world.wire.move_host(&node.name, port(node)));
             self.nodes.iter().for_each(|node| world.start(node));

@@ -1,4 +1,4 @@
-//! Faults between hosts.
+//! Network faults: partitions, packet loss, delays, connection resets and overload.
 
 use super::super::world::World;
 use super::acting::{Begun, Simple};
@@ -71,7 +71,8 @@ fn affect(world: &World, number: usize, ways: &[Way], effect: Effect) -> Begun {
     felt_by_wire()
 }
 
-/// The wire says when a message feels it, and is relieved when it ends.
+/// Returns a fault with no logic of its own. The fault layer reports when it affects a message, and the
+/// scheduler clears it at the end.
 fn felt_by_wire() -> Begun {
     Some(Box::new(Simple { is_felt: |_: &World| false, end: |_: &mut World| {} }))
 }
@@ -87,7 +88,7 @@ fn hosts(placed: &[(HostId, usize)]) -> Vec<HostId> {
     placed.iter().map(|(host, _)| *host).collect()
 }
 
-/// The hosts of some nodes and those of all others but `without`.
+/// Splits the nodes' hosts into those in `left` and all others. The nodes in `excluded` are on neither side.
 fn split(world: &World, left: &[NodeId], without: &[NodeId]) -> (Vec<HostId>, Vec<HostId>) {
     let nodes = world.nodes();
     let (left, right): (Vec<_>, Vec<_>) =
@@ -103,6 +104,7 @@ fn one_way(world: &World, from: NodeId, to: NodeId) -> Option<Vec<Way>> {
     (from != to).then(|| vec![(from, to)])
 }
 
+/// Returns the links between every host in `left` and every host in `right`, in both directions.
 pub(super) fn both_ways(left: &[HostId], right: &[HostId]) -> Vec<Way> {
     left.iter().flat_map(|a| right.iter().flat_map(move |b| [(*a, *b), (*b, *a)])).collect()
 }

@@ -1,4 +1,4 @@
-//! Faults of a node's power, of its process and of its clock.
+//! Faults that affect a node's power, process or clock.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::plan::{Fault, NodeId};
 use crate::record::NodeState;
 use crate::run::RunError;
 
-/// How long a rolling restart waits for one node.
+/// How long a rolling restart waits for each node.
 const RESTART_US_MAX: u64 = 30_000_000;
 
 pub(super) fn begin(world: &mut World, number: usize, fault: &Fault) -> Begun {
@@ -84,7 +84,7 @@ fn step_clock(world: &World, node: NodeId, by_ms: i64) -> Begun {
     }))
 }
 
-/// Takes the power from claimed nodes; they start again at the end.
+/// Cuts the power of nodes that the caller has claimed. They restart when the fault ends.
 pub(super) fn off(world: &mut World, nodes: Vec<Arc<SimNode>>, crash: Crash) -> Begun {
     nodes.iter().for_each(|node| world.cut_power(node, crash));
     Some(Box::new(Simple {
@@ -115,9 +115,11 @@ fn pause(world: &mut World, number: usize, node: NodeId) -> Begun {
     }))
 }
 
-/// Restarts one node after the other, each in order.
+/// Restarts all members gracefully, one at a time.
 struct Rolling {
     left: Vec<NodeId>,
+    /// The node being restarted, its start count before the restart, and when its shutdown was requested in
+    /// microseconds.
     present: Option<(Arc<SimNode>, u32, u64)>,
     restarted: u32,
 }

@@ -1,4 +1,4 @@
-//! Has a region's operator make a backup, and restore it when the fault ends.
+//! A fault that makes a region's operator create a backup, and restore it when the fault ends.
 
 use super::super::board::Backup;
 use super::super::world::World;

@@ -1,19 +1,21 @@
-//! What a request wrote and what its reply reveals, slot by slot.
+//! Derives what a Redis request wrote and what its reply reveals, for each slot of its key.
 //!
-//! A slot is a string, a hash field, a set member or one key of a pair.
+//! A slot is the unit of conflict: a string, a hash field, a set member or one key of a pair.
 
 use super::Operation;
 use crate::plan::redis::{Command, Family, SLOTS};
 use crate::record::RedisReply;
 
-/// The ID of the request that wrote a slot; none if the slot is absent.
+/// The value of a slot, identified by the ID of the request that wrote it. `None` means that the slot is
+/// absent.
 pub(crate) type Value = Option<usize>;
 
-/// What a reply reveals about a slot.
+/// The information that a reply reveals about a slot's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Seen {
     Exactly(Value),
     Present,
+    /// The slot is absent, or was written by a request other than the one with this ID.
     NotWrittenBy(usize),
 }
 
@@ -35,7 +37,7 @@ fn slots(family: Family) -> std::ops::Range<u8> {
     }
 }
 
-/// What an operation wrote, or may have written if it failed.
+/// Returns the slot values that an operation wrote, or that it may have written if it failed.
 pub(super) fn written(operation: &Operation) -> Vec<(u8, Value)> {
     let own = Some(operation.request.id);
     let all = |value| slots(operation.request.key.family).map(|slot| (slot, value)).collect();
@@ -50,7 +52,8 @@ pub(super) fn written(operation: &Operation) -> Vec<(u8, Value)> {
     }
 }
 
-/// What an acknowledged operation saw before it wrote. None if Redis never gives such a reply.
+/// Returns the slot values that an acknowledged operation observed before it wrote. Returns `None` if Redis
+/// never gives such a reply to the command.
 pub(super) fn seen(operation: &Operation, others: &[&Operation]) -> Option<Vec<(u8, Seen)>> {
     use RedisReply::{Array, Integer, Nil, Text};
     const ABSENT: Seen = Seen::Exactly(None);

@@ -1,7 +1,7 @@
-//! When the contract's guarantees apply to a region.
+//! Determines when the guarantees for Redis clients apply to a region.
 //!
-//! A region must behave like one Redis server except while its nodes cannot reach each other, one of
-//! its clocks is out of bounds, or every replica of some partition may be down or behind.
+//! A region must behave like a single Redis server. It is exempt only while its nodes cannot reach each
+//! other, one of its clocks is out of bounds, or every replica of some partition may be down or behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,28 +9,29 @@ use super::{History, NEVER, Operation};
 use crate::plan::{Fault, FaultClass, NodeId, Plan, PlannedFault};
 use crate::record::{Happening, LostDisk, NodeState};
 
-/// How long links may take to come back after a network fault.
+/// How long links may take to reconnect after a network fault ends.
 const RECONNECT_US: u64 = 10_000_000;
-/// How long a clock that is correct again may take to be trusted.
+/// How long a corrected clock may take to be trusted again.
 const CLOCK_RECOVERY_US: u64 = 2_000_000;
-/// How long a ready node may still lack writes that it missed while it was down or frozen.
+/// How long a ready node may still lack the writes that it missed while it was down or paused.
 const CATCH_UP_US: u64 = 3_000_000;
-/// A write that was acknowledged this long before a fault may still be on its way to a slow replica.
+/// How long an acknowledged write may still be in flight to a slow replica.
 const IN_FLIGHT_US: u64 = 20_000;
 
+/// A way in which a fault degrades a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Trouble {
-    /// Nodes of the region may not reach each other, or all are gone.
+    /// The region's nodes may be unable to reach each other, or the whole region is lost.
     Split,
-    /// A clock is off by more than the permitted offset.
+    /// A clock in the region is off from true time by more than half of the permitted offset.
     Clock,
-    /// The node is down, frozen or not ready.
+    /// This node is down, paused or not ready.
     Outage(NodeId),
-    /// The node may not be a complete replica. None: a node that is joining.
+    /// This node may lack some writes. `None` stands for a node that is joining.
     Incomplete(Option<NodeId>),
     /// Commands may be slow or rejected.
     Busy,
-    /// The region reaches no other region.
+    /// The region cannot reach any other region.
     Isolated,
 }
 
@@ -56,16 +57,16 @@ impl Span {
 
 #[derive(Default)]
 struct Region {
-    /// Its nodes at the start.
+    /// The nodes that the region started with.
     nodes: Vec<NodeId>,
-    /// A fault has added nodes to it.
+    /// Whether a fault has added nodes to the region.
     has_grown: bool,
     troubles: Vec<(Trouble, Span)>,
-    /// When it need not behave like one server.
+    /// The periods in which the region is not required to behave like a single Redis server.
     exempt: Vec<Span>,
 }
 
-/// The condition of each region over a whole run.
+/// The impairments and exempt periods of every region over a whole run.
 pub(crate) struct Health {
     regions: Vec<Region>,
     faults: Vec<(FaultClass, Span)>,
@@ -78,7 +79,8 @@ impl Health {
         let mut health = Self { regions, faults: Vec::new() };
         for (node, region) in plan.shape.placed() {
             health.regions[region].nodes.push(node);
-            // Nodes are ready before the first layout with their region serves. Until then they forward to other regions.
+            // A node becomes ready before the first layout that includes its region takes effect. Until then,
+            // it forwards requests to other regions.
             let bootstrap = history.settled_us.get(&node).map(|&until_us| Span { from_us: 0, until_us });
             health.regions[region].troubles.extend(bootstrap.map(|span| (Trouble::Busy, span)));
         }
@@ -89,7 +91,8 @@ impl Health {
             }
         }
         for (node, trouble, span) in node_spans(events) {
-            // The region of an added node is not recorded, so it counts wherever nodes were added.
+            // The region of an added node is not recorded, so charge its outages to every region that gained
+            // nodes.
             let is_added = node.0 >= plan.shape.nodes();
             for region in &mut health.regions {
                 if region.nodes.contains(&node) || is_added && region.has_grown {
@@ -103,17 +106,22 @@ impl Health {
         health
     }
 
-    /// Whether two operations ran in one region that had to behave like one server throughout both.
+    /// Returns whether two operations ran in the same region, and that region had to behave like a single
+    /// Redis server throughout both.
     pub(crate) fn is_one_server(&self, a: &Operation, b: &Operation) -> bool {
         a.request.region == b.request.region
             && self.is_one_server_during(a.request.region, a.start.us.min(b.start.us), a.end.us.max(b.end.us))
     }
 
+    /// Returns whether a region had to behave like a single Redis server from `from_us` to `until_us`.
     pub(crate) fn is_one_server_during(&self, region: usize, from_us: u64, until_us: u64) -> bool {
+        // An exemption that starts just after the interval also counts, because a write may still be in
+        // flight to a replica.
         !self.regions[region].exempt.iter().any(|span| span.touches(from_us, until_us + IN_FLIGHT_US))
     }
 
-    /// Whether nothing was wrong inside the region while an operation ran, or shortly before.
+    /// Returns whether an operation's region was healthy while the operation ran, and shortly before.
+    /// Isolation from other regions counts as healthy.
     pub(crate) fn is_undisturbed(&self, operation: &Operation) -> bool {
         let from_us = operation.start.us.saturating_sub(CATCH_UP_US);
         let mut troubles = self.regions[operation.request.region].troubles.iter();
@@ -122,7 +130,7 @@ impl Health {
         })
     }
 
-    /// Whether a network partition kept `later` from learning of `earlier`.
+    /// Returns whether a network partition between regions prevented `later` from seeing `earlier`.
     pub(crate) fn separates(&self, earlier: &Operation, later: &Operation) -> bool {
         let regions = [earlier.request.region, later.request.region];
         let mut troubles = regions.iter().flat_map(|region| &self.regions[*region].troubles);
@@ -132,12 +140,13 @@ impl Health {
             })
     }
 
-    /// Whether the clocks of all regions were within bounds between these times.
+    /// Returns whether the clocks of all regions were within bounds between `from_us` and `until_us`.
     pub(crate) fn are_clocks_sound(&self, from_us: u64, until_us: u64) -> bool {
         let mut troubles = self.regions.iter().flat_map(|region| &region.troubles);
         !troubles.any(|(trouble, span)| *trouble == Trouble::Clock && span.touches(from_us, until_us))
     }
 
+    /// Returns the classes of the faults that were active for an operation's whole duration.
     pub(super) fn faults_throughout(&self, operation: &Operation) -> impl Iterator<Item = FaultClass> {
         let active = self.faults.iter().filter(|(_, span)| span.covers(operation.start.us, operation.end.us));
         active.map(|(class, _)| *class)
@@ -145,6 +154,8 @@ impl Health {
 }
 
 impl Region {
+    /// Records the impairment, if any, that a fault causes in this region. `index` is the region's index in
+    /// the plan.
     fn add_fault(&mut self, index: usize, planned: &PlannedFault, span: Span, plan: &Plan) {
         let is_here = |region: &u16| usize::from(*region) == index;
         let has = |node: &NodeId| self.nodes.contains(node);
@@ -153,7 +164,8 @@ impl Region {
         let clock = |node: &NodeId, shift_ms: i64| {
             let offset_ms = plan.shape.clock_offsets_ms.get(usize::from(node.0)).copied().unwrap_or(0);
             let is_out_of_bounds = (offset_ms + shift_ms).unsigned_abs() > plan.shape.clock_offset_ms_max / 2;
-            // Peers hold back writes from the future until they are due.
+            // A fast clock leaves future timestamps, and peers defer those writes until their own clocks
+            // catch up.
             let held_us = shift_ms.max(0).unsigned_abs() * 1_000;
             (has(node) && is_out_of_bounds)
                 .then(|| (Trouble::Clock, span.extended(CLOCK_RECOVERY_US + held_us)))
@@ -163,7 +175,7 @@ impl Region {
             Fault::Partition { left, .. } => self.is_divided(left, None).then_some(split),
             Fault::Bridge { node, left } => self.is_divided(left, Some(*node)).then_some(split),
             Fault::OneWay { from, to } | Fault::Clog { from, to } => (has(from) && has(to)).then_some(split),
-            // Retransmissions can silence a link for longer than a lease.
+            // Retransmissions can stall a link for longer than a lease lasts.
             Fault::Loss { .. } => Some((Trouble::Split, span.extended(CATCH_UP_US))),
             Fault::Reset { a, b } => (has(a) && has(b)).then_some((Trouble::Busy, span)),
             Fault::Overload { region } => is_here(region).then_some((Trouble::Busy, span)),
@@ -189,7 +201,7 @@ impl Region {
                 is_here(region).then_some((Trouble::Incomplete(None), span.extended(CATCH_UP_US)))
             }
             Fault::RegionLost { region } => is_here(region).then_some(split),
-            // An orderly shutdown starts before the node reports it.
+            // A graceful shutdown starts before the node reports its new state.
             Fault::RollingRestart | Fault::NodesMoved { .. } => Some((Trouble::Busy, span)),
             _ => None,
         };
@@ -199,7 +211,8 @@ impl Region {
         }
     }
 
-    /// Whether a network partition has nodes of this region on both sides. Added nodes are on the right.
+    /// Returns whether a network partition has nodes of this region on both sides. Added nodes are never in
+    /// `left`.
     fn is_divided(&self, left: &[NodeId], bridge: Option<NodeId>) -> bool {
         let is_right = |node: &NodeId| !left.contains(node) && Some(*node) != bridge;
         self.nodes.iter().any(|node| left.contains(node))
@@ -214,7 +227,7 @@ impl Region {
                 exempt.push(*span);
             }
         }
-        // The set of impaired nodes changes only where a trouble starts or ends.
+        // The set of impaired nodes changes only when an impairment starts or ends.
         let bounds: BTreeSet<u64> =
             self.troubles.iter().flat_map(|(_, span)| [span.from_us, span.until_us]).collect();
         for (&from_us, &until_us) in bounds.iter().zip(bounds.iter().skip(1)) {
@@ -232,6 +245,8 @@ impl Region {
                     _ => {}
                 }
             }
+            // The oracle does not know the layout, so it assumes that the impaired nodes may be all replicas
+            // of one partition.
             if has_outage && impaired.len() >= copies {
                 exempt.push(Span { from_us, until_us });
             }
@@ -240,7 +255,7 @@ impl Region {
     }
 }
 
-/// The faults that took effect, in the order in which they started.
+/// Returns the faults that were injected, each with its active period, in the order in which they started.
 fn fault_spans<'a>(plan: &'a Plan, events: &[(u64, Happening)]) -> Vec<(&'a PlannedFault, Span)> {
     let end_us = |number: usize| {
         let ends =
@@ -254,10 +269,10 @@ fn fault_spans<'a>(plan: &'a Plan, events: &[(u64, Happening)]) -> Vec<(&'a Plan
     events.iter().filter_map(span).collect()
 }
 
-/// When each node was out of service.
+/// Returns the periods in which each node was out of service or removed.
 fn node_spans(events: &[(u64, Happening)]) -> Vec<(NodeId, Trouble, Span)> {
     let mut spans = Vec::new();
-    // When each current outage started, and how long the node may be behind afterward.
+    // For each ongoing outage: its start time, and how long the node may lag behind afterward.
     let mut outages: BTreeMap<NodeId, (u64, u64)> = BTreeMap::new();
     for &(at_us, ref event) in events {
         match *event {
@@ -274,7 +289,8 @@ fn node_spans(events: &[(u64, Happening)]) -> Vec<(NodeId, Trouble, Span)> {
             | Happening::DiskLost { node, lost: LostDisk::Unsynced } => {
                 outages.entry(node).or_insert((at_us, 0)).1 = CATCH_UP_US;
             }
-            // A rolling restart moves on as soon as a node is ready, so an orderly restart gets no allowance.
+            // A rolling restart continues as soon as a node is ready, so a graceful restart gets no time to
+            // catch up.
             Happening::Node { node, .. } => {
                 outages.entry(node).or_insert((at_us, 0));
             }

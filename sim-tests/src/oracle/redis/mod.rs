@@ -1,4 +1,4 @@
-//! The history of Redis clients, and what the contract allows each reply to be.
+//! The history of Redis requests, and the model of which replies Sojourn's guarantees allow.
 
 mod effects;
 mod health;
@@ -15,27 +15,28 @@ use crate::plan::NodeId;
 use crate::plan::redis::{Command, Key};
 use crate::record::{Happening, Phase, RedisCounts, RedisReply, RedisRequest};
 
-/// A point in the run. Many events share a tick, so `order` decides which came first.
+/// A point in time during a run. Many events share the same tick, so `sequence` determines their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment {
     order: u64,
     pub(crate) us: u64,
 }
 
-/// The end of a request that has no reply or failed: it may take effect at any later time.
+/// The end time of a request that failed or got no reply. Such a request may take effect at any later time.
+// Half of the range leaves room to add durations without overflow.
 const NEVER: Moment = Moment { order: u64::MAX, us: u64::MAX / 2 };
 
-/// A request and its outcome.
+/// A Redis request together with its timing and reply.
 #[derive(Clone, Debug)]
 pub(crate) struct Operation {
     pub(crate) request: RedisRequest,
     pub(crate) start: Moment,
-    /// When it was acknowledged; far in the future if it was not.
+    /// The time at which the request was acknowledged, or `NEVER` if it was not.
     pub(crate) end: Moment,
-    /// When the client stopped waiting.
+    /// The time at which the client got a reply or stopped waiting, in microseconds.
     pub(crate) returned_us: u64,
     pub(crate) reply: RedisReply,
-    /// It was sent after all replicas had converged.
+    /// Whether the request is one of the final reads, which are sent after all replicas have converged.
     pub(crate) is_final: bool,
 }
 
@@ -48,13 +49,15 @@ impl Operation {
         matches!(self.request.command, Command::Read | Command::Watch)
     }
 
-    /// Whether it may delete the key, which starts a new generation.
+    /// Returns whether the command may delete the key, which starts a new generation.
     pub(crate) fn is_delete(&self) -> bool {
         matches!(self.request.command, Command::Delete | Command::Take | Command::Release(_))
     }
 
-    /// Whether it took effect before a later operation on the same key started to.
+    /// Returns whether this operation is known to have taken effect before `later`, an operation on the same
+    /// key.
     pub(crate) fn precedes(&self, later: &Self) -> bool {
+        // Commands on one key in one connection run in order, even if the client pipelines them.
         let is_ahead_in_pipeline =
             self.request.connection == later.request.connection && self.request.id < later.request.id;
         self.end < later.start || self.is_acknowledged() && is_ahead_in_pipeline
@@ -74,13 +77,14 @@ impl fmt::Display for Operation {
     }
 }
 
-/// Everything that the Redis invariants need to know about a run.
+/// The Redis requests, faults and node state changes of a run, which the Redis invariants check.
 #[derive(Default)]
 pub(crate) struct History {
     operations: BTreeMap<usize, Operation>,
-    /// Faults and node states.
+    /// The fault, node state and disk loss events, each with its time in microseconds.
     events: Vec<(u64, Happening)>,
-    /// When each node first reported after the start of the faults that no layout was pending.
+    /// The time at which each node first reported that no rebalancing was in progress, after the chaos phase
+    /// started.
     settled_us: BTreeMap<NodeId, u64>,
     order: u64,
     has_started: bool,
@@ -131,7 +135,7 @@ impl History {
 }
 
 impl Oracle {
-    /// Checks the history of each Redis key, and names the key of the first failure.
+    /// Runs `check` on the history of each Redis key. Returns the first error, prefixed with its key.
     pub(crate) fn check_redis_keys(
         &self,
         mut check: impl FnMut(&KeyHistory<'_>) -> Result<(), String>,

@@ -1,8 +1,8 @@
-//! Which writes a reply may reflect.
+//! Determines which writes a Redis reply may reflect.
 //!
-//! A write remains a possible source of every later reply until another write is certain to have
-//! replaced it. Replies are checked against writes and not against each other, because a write that is
-//! not yet acknowledged may be visible at one node before another.
+//! A write remains a possible source of every later reply until another write has certainly replaced it.
+//! Replies are checked against writes and not against each other, because an unacknowledged write may be
+//! visible on one node before another.
 
 use super::effects::{self, Seen, Value};
 use super::{Health, Operation};
@@ -10,29 +10,30 @@ use crate::oracle::{Custody, Oracle};
 use crate::plan::redis::{Command, Family, Key};
 use crate::record::RedisReply;
 
-/// How long a node may work on a pipeline after its client has stopped waiting.
+/// How long a node may keep processing a pipeline after its client has stopped waiting.
 const REQUEST_US_MAX: u64 = 30_000_000;
 
-/// A write of one slot.
+/// An operation's write to one slot.
 struct Write<'a> {
     operation: &'a Operation,
     slot: u8,
     value: Value,
-    /// It was acknowledged, and no logout rule may have discarded it.
+    /// Whether the write certainly took effect: it was acknowledged, was not a no-op, and no logout rule may
+    /// have discarded it.
     is_certain: bool,
 }
 
-/// What one reply reveals about one slot.
+/// The information that one operation's reply reveals about one slot.
 pub(crate) struct Observation<'a> {
     pub(crate) operation: &'a Operation,
     pub(crate) slot: u8,
     pub(crate) seen: Seen,
 }
 
-/// All operations on one key.
+/// All operations on one key, with the writes and observations derived from them.
 pub(crate) struct KeyHistory<'a> {
     pub(crate) key: Key,
-    /// In the order in which they were sent.
+    /// The operations on the key, in the order in which they were sent.
     pub(crate) operations: Vec<&'a Operation>,
     pub(crate) observations: Vec<Observation<'a>>,
     /// Operations with a reply that Redis never gives to their command.
@@ -88,12 +89,15 @@ impl<'a> KeyHistory<'a> {
         self.operations.iter().copied().filter(|operation| operation.is_delete())
     }
 
-    /// The read that the same connection ran on this key immediately before an operation.
+    /// Returns the connection's previous operation on this key, if that operation was a read.
     pub(crate) fn read_before(&self, operation: &Operation) -> Option<&'a Operation> {
         self.earlier_on_connection(operation).last().filter(|previous| previous.is_read())
     }
 
-    /// The writes that explain an observation; none stands for the key's initial absence.
+    /// Returns the writes that may have produced an observed value. A `None` entry stands for the key's
+    /// initial absence.
+    ///
+    /// An empty result means that the observation violates the guarantees.
     pub(crate) fn sources(&self, observation: &Observation<'_>) -> Vec<Option<&'a Operation>> {
         let reader = observation.operation;
         let writes = || {
@@ -106,6 +110,7 @@ impl<'a> KeyHistory<'a> {
         let visible: Vec<_> =
             writes().filter(|write| write.is_certain && self.reaches(write.operation, reader)).collect();
         let mut sources = Vec::new();
+        // The key's initial absence explains the reply only if the reader is not required to see any write.
         if visible.is_empty() && observation.seen.matches(None) {
             sources.push(None);
         }
@@ -120,19 +125,20 @@ impl<'a> KeyHistory<'a> {
         sources
     }
 
-    /// Whether an operation certainly overwrote a slot.
+    /// Returns whether an operation certainly overwrote a slot.
     pub(crate) fn overwrites(&self, operation: &Operation, slot: u8) -> bool {
         let is_its = |write: &Write<'_>| write.operation.request.id == operation.request.id;
         self.writes.iter().any(|write| is_its(write) && write.slot == slot && write.is_certain)
     }
 
-    /// Whether the reader's node must know of a write.
+    /// Returns whether a write must be visible to the node that served `reader`.
     pub(crate) fn reaches(&self, write: &Operation, reader: &Operation) -> bool {
         write.precedes(reader)
             && (self.health.is_one_server(write, reader) || reader.is_final && self.is_durable(write, reader))
     }
 
-    /// Whether the key cannot change during the final reads, by expiry or by a write that timed out.
+    /// Returns whether the final reads ran, and neither expiry nor a timed-out write can have changed the key
+    /// during them.
     pub(crate) fn is_settled(&self) -> bool {
         let Some(first) = self.operations.iter().find(|operation| operation.is_final) else { return false };
         let may_still_run = |write: &Operation| {
@@ -141,13 +147,13 @@ impl<'a> KeyHistory<'a> {
         !self.operations.iter().any(|operation| operation.has_ttl() || may_still_run(operation))
     }
 
-    /// The most by which two sound clocks differ, with a margin for the tick.
+    /// Returns the maximum difference between two healthy clocks, plus a margin for the simulation tick.
     pub(crate) fn skew_us(&self) -> u64 {
         self.oracle.plan().shape.clock_offset_ms_max * 1_000 + 20_000
     }
 
-    /// Whether some replica kept a write: either the region always had a complete replica, or none of
-    /// its nodes lost that part of its disk.
+    /// Returns whether some replica must have kept a write until `reader` ran. Either the region always had a
+    /// complete replica, or none of its nodes can have lost the write.
     fn is_durable(&self, write: &Operation, reader: &Operation) -> bool {
         let region = write.request.region;
         let nodes = self.oracle.nodes();
@@ -160,12 +166,13 @@ impl<'a> KeyHistory<'a> {
             || holders.all(|holder| nodes.of_region(holder).all(keeps))
     }
 
+    /// Returns whether `newer` has certainly replaced `older` from the point of view of `reader`.
     fn replaces(&self, newer: &Write<'_>, older: &Write<'_>, reader: &Operation) -> bool {
         if !older.operation.precedes(newer.operation) {
             return false;
         }
-        // Within one generation the last writer wins across regions. A removal starts another
-        // generation or loses to a concurrent value, so it rules this out.
+        // Across regions, the last writer wins only within one generation. A removal starts a new generation
+        // or loses to a concurrent value, so timestamps decide only if the key has no removal or TTL.
         let wins_by_timestamp = || {
             reader.is_final
                 && older.operation.end.us + self.skew_us() < newer.operation.start.us
@@ -175,7 +182,7 @@ impl<'a> KeyHistory<'a> {
         self.health.is_one_server(older.operation, newer.operation) || wins_by_timestamp()
     }
 
-    /// Whether a reader may find a write live, and whether it may find it expired.
+    /// Returns whether `reader` may find a write's value live, and whether it may find the value expired.
     fn lifetime(&self, write: &Operation, reader: &Operation) -> (bool, bool) {
         let Some(ttl_us) = ttl_us(write) else { return (true, false) };
         if !self.health.are_clocks_sound(write.start.us, reader.end.us) {
@@ -185,6 +192,7 @@ impl<'a> KeyHistory<'a> {
         (may_be_live, write.start.us + ttl_us <= reader.end.us + self.skew_us())
     }
 
+    /// Returns whether the key's logout rule may have discarded a write as stale.
     fn may_be_discarded(&self, write: &Operation) -> bool {
         let may_follow_delete = !write.is_delete() && self.deletes().any(|delete| !write.precedes(delete));
         match self.key.family {
@@ -207,7 +215,7 @@ impl<'a> KeyHistory<'a> {
 }
 
 impl Operation {
-    /// Whether it may give its key a TTL that runs out during the run.
+    /// Returns whether the command may give its key a TTL that expires during the run.
     pub(crate) fn has_ttl(&self) -> bool {
         ttl_us(self).is_some()
     }

@@ -1,4 +1,4 @@
-//! The mix of calls: each seed leans another way.
+//! The request mix of a plan. Each seed favors different actions and request options.
 
 use super::super::{Action, Consistency, Durability, Shows, Token};
 use super::dice::Dice;
@@ -19,7 +19,7 @@ enum Kind {
     Read,
 }
 
-/// What a seed's clients like to do.
+/// The probabilities with which a plan's clients choose actions and request options.
 pub(super) struct Mix {
     kinds: Vec<(Kind, u64)>,
     consistency: Vec<(Consistency, u64)>,
@@ -27,6 +27,7 @@ pub(super) struct Mix {
     tokens: Vec<(Token, u64)>,
     repeated_percent: u64,
     before_percent: u64,
+    /// The number of distinct attributes, set members and principals that actions use.
     fields: u64,
 }
 
@@ -46,7 +47,8 @@ impl Mix {
             (Kind::Revoke, 3),
             (Kind::Read, 40),
         ];
-        // Swarm: some kinds are off, some are frequent. Reads are never off: they are what is judged.
+        // As in swarm testing, disable some actions and boost others. Reads are never disabled, because the
+        // invariants check their results.
         let kinds = kinds.into_iter().map(|(kind, weight)| {
             let factor = dice.weighted(&[(0, 15), (1, 55), (4, 20), (10, 10)]).unwrap_or(1);
             let factor = if matches!(kind, Kind::Read) { factor.max(1) } else { factor };
@@ -106,7 +108,7 @@ impl Mix {
     }
 }
 
-/// None, as at a login, or as long as calls that are under way may take.
+/// Picks a rotation's grace period: either none, as at a login, or long enough for in-flight requests.
 pub(super) fn grace_ms(dice: &mut Dice) -> u32 {
     if dice.percent(50) { 0 } else { dice.spread(200, 30_000) as u32 }
 }

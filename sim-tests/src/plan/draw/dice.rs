@@ -1,11 +1,11 @@
-//! The generator that plans are drawn with.
+//! The seeded random number generator that is used to generate plans.
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
 use super::super::Level;
 
-/// A part of a plan, with a generator of its own.
+/// Selects an independent stream of random numbers. Each part of a plan has its own stream.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Stream {
     Shape,
@@ -15,7 +15,7 @@ pub(super) enum Stream {
     Redis,
 }
 
-/// Draws.
+/// A deterministic random number generator, with helpers for the distributions that plans use.
 pub(super) struct Dice(StdRng);
 
 impl Dice {
@@ -37,40 +37,42 @@ impl Dice {
         Self(StdRng::from_seed(bytes))
     }
 
-    /// Evenly from `min` to `max`, both included.
+    /// Returns a uniformly distributed number from `min` to `max`, inclusive.
     pub(super) fn between(&mut self, min: u64, max: u64) -> u64 {
         self.0.random_range(min..=max.max(min))
     }
 
-    /// From `min` to `max`, each order of magnitude as likely as the next.
+    /// Returns a log-uniformly distributed number from `min` to `max`, so every order of magnitude is equally
+    /// likely.
     pub(super) fn spread(&mut self, min: u64, max: u64) -> u64 {
         let (low, high) = (min.max(1) as f64, max.max(min).max(1) as f64);
         let drawn = (low.ln() + (high.ln() - low.ln()) * self.0.random::<f64>()).exp();
         (drawn.round() as u64).clamp(min, max.max(min))
     }
 
-    /// True in so many of a hundred draws.
+    /// Returns true with a probability of `percent` percent.
     pub(super) fn percent(&mut self, percent: u64) -> bool {
         self.between(1, 100) <= percent
     }
 
-    /// Either way, up to `max`.
+    /// Returns a uniformly distributed number from `-max` to `max`, inclusive.
     pub(super) fn signed(&mut self, max: i64) -> i64 {
         self.0.random_range(-max..=max)
     }
 
-    /// One of some; `None` of none.
+    /// Picks a random item, or returns `None` if `items` is empty.
     pub(super) fn pick<T: Copy>(&mut self, of: &[T]) -> Option<T> {
         let last = of.len().checked_sub(1)?;
         of.get(self.between(0, last as u64) as usize).copied()
     }
 
-    /// One of some, or what is given if there are none.
+    /// Picks a random item, or returns `default` if `items` is empty.
     pub(super) fn pick_or<T: Copy>(&mut self, of: &[T], or: T) -> T {
         self.pick(of).unwrap_or(or)
     }
 
-    /// One of some by weight; `None` if all weigh nothing.
+    /// Picks an item with a probability proportional to its weight, or returns `None` if all weights are
+    /// zero.
     pub(super) fn weighted<T: Copy>(&mut self, of: &[(T, u64)]) -> Option<T> {
         let sum: u64 = of.iter().map(|(_, weight)| weight).sum();
         let mut left = self.between(1, sum.max(1));

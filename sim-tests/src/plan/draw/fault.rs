@@ -1,4 +1,4 @@
-//! One fault of a class, with particulars that dice give.
+//! Generates a single fault of a given class, with random parameters.
 
 use std::convert::Infallible;
 use std::ops::RangeInclusive;
@@ -13,7 +13,7 @@ pub(super) fn draw(dice: &mut Dice, class: FaultClass, shape: &Shape) -> Fault {
     fault
 }
 
-/// Particulars that fit a cluster.
+/// A source of random fault parameters that are valid for a given cluster.
 struct Drawn<'a> {
     dice: &'a mut Dice,
     shape: &'a Shape,
@@ -46,11 +46,12 @@ impl Particulars for Drawn<'_> {
 
     fn peer(&mut self, _: &'static str, from: NodeId) -> Result<NodeId, Infallible> {
         let nodes = self.shape.nodes();
+        // A nonzero distance that is less than the node count never selects `from` itself.
         let apart = self.dice.between(1, u64::from(nodes) - 1) as u16;
         Ok(NodeId((from.0 + apart) % nodes))
     }
 
-    /// At least one node, and not all.
+    /// Picks a random side that has at least one node, and leaves at least one for the other side.
     fn side(&mut self, _: &'static str, bridge: Option<NodeId>) -> Result<Vec<NodeId>, Infallible> {
         let others: Vec<NodeId> = self.all_nodes().filter(|node| Some(*node) != bridge).collect();
         let mut side: Vec<NodeId> = others.iter().copied().filter(|_| self.dice.percent(50)).collect();
@@ -80,7 +81,7 @@ impl Particulars for Drawn<'_> {
     }
 
     fn drift_ppm(&mut self) -> Result<i32, Infallible> {
-        // Mostly such that the clock stays within the permitted offset for a while.
+        // Usually drift slowly enough that the clock stays within the permitted offset for a while.
         let most = if self.dice.percent(80) { 20_000 } else { 200_000 };
         let ppm = self.dice.spread(500, most) as i32;
         Ok(if self.dice.percent(50) { ppm } else { -ppm })
@@ -92,7 +93,8 @@ impl Particulars for Drawn<'_> {
     }
 
     fn clock_back_ms(&mut self) -> Result<u64, Infallible> {
-        // Half of them by so little that peers let the clock pass.
+        // In half of the cases, keep the step near the permitted offset, so that peers may still accept the
+        // clock.
         let most_ms = if self.dice.percent(50) { 2 * self.shape.clock_offset_ms_max } else { 6 * HOUR_MS };
         Ok(self.dice.spread(50, most_ms.max(100)))
     }

@@ -1,4 +1,4 @@
-//! Which faults, how many, and when.
+//! Chooses the classes, number and timing of a plan's faults.
 
 use super::super::{Cut, Fault, FaultClass, Level, PlannedFault, Shape, is_expressible};
 use super::dice::Dice;
@@ -7,29 +7,31 @@ use super::taken::Taken;
 
 const LASTS_MS_MIN: u64 = 200;
 
-/// Classes of faults that have no node to themselves and need not be few.
+/// The fault classes that are used to fill up a plan. They need no exclusive use of a node, and have no limit
+/// per plan.
 const ALWAYS: &[FaultClass] =
     &[FaultClass::OneWay, FaultClass::Clog, FaultClass::Delay, FaultClass::SlowDisk, FaultClass::ClockDrift];
 
-/// A node that has just started waits for its peers' clocks for less than this, in milliseconds.
+/// The minimum duration of a node's isolation at boot, in milliseconds. It exceeds the time that a starting
+/// node waits to hear its peers' clocks.
 const ALONE_MS_MIN: u64 = 6_000;
 
 pub(super) fn draw(dice: &mut Dice, level: Level, shape: &Shape, chaos_ms: u64) -> Vec<PlannedFault> {
     let wanted = match level {
         Level::Core => dice.between(2, 14),
-        // At least 20 begin: a few of them find that they do not apply.
+        // Plan enough faults that at least 20 start, because a few no longer apply at their planned time.
         Level::Full => dice.between(27, 34),
     };
     let classes = swarm(dice, level);
     let mut limits = Limits::new(shape);
     let mut taken = Taken::default();
     let mut faults = Vec::new();
-    // A class at its limit yields nothing, so there are more tries than faults.
+    // A class that has used up its budget yields no fault, so allow more attempts than faults.
     for tried in 0..wanted * 8 {
         if faults.len() as u64 == wanted || level == Level::Core && tried >= wanted * 4 {
             break;
         }
-        // A full plan needs its faults, so that in the end those are drawn that always find something.
+        // A full-level plan must reach its target count, so the later attempts use classes that always apply.
         let class = if tried < wanted * 4 { dice.weighted(&classes) } else { dice.pick(ALWAYS) };
         let Some(class) = class else { break };
         let (at_ms, lasts_ms) = when(dice, class, chaos_ms);
@@ -45,7 +47,8 @@ pub(super) fn draw(dice: &mut Dice, level: Level, shape: &Shape, chaos_ms: u64) 
     faults
 }
 
-/// Some nodes whose clock went back are cut off from all that could tell them.
+/// For a long enough `BootClockBack` fault, returns a network partition that isolates the node from every
+/// peer that could reveal its wrong clock.
 fn isolation(dice: &mut Dice, fault: &Fault, at_ms: u64, lasts_ms: u64) -> Option<PlannedFault> {
     let Fault::BootClockBack { node, .. } = fault else { return None };
     let cut = if dice.percent(50) { Cut::Drop } else { Cut::Hold };
@@ -76,6 +79,8 @@ fn is_rare(class: FaultClass) -> bool {
     )
 }
 
+/// Enables a random subset of the level's fault classes, and returns each class with its weight. A disabled
+/// class has weight 0.
 fn swarm(dice: &mut Dice, level: Level) -> Vec<(FaultClass, u64)> {
     let on_percent = dice.pick_or(&[15, 30, 30, 60], 30);
     let on_percent = if level == Level::Full { on_percent.max(30) } else { on_percent };
@@ -87,7 +92,7 @@ fn swarm(dice: &mut Dice, level: Level) -> Vec<(FaultClass, u64)> {
             (class, if dice.percent(on_percent) { weight } else { 0 })
         })
         .collect();
-    // Some fault is on in every plan.
+    // Enable at least one fault class in every plan.
     let place = dice.between(0, classes.len() as u64 - 1) as usize;
     if let Some((_, weight)) = classes.get_mut(place) {
         *weight = (*weight).max(4);
@@ -95,14 +100,14 @@ fn swarm(dice: &mut Dice, level: Level) -> Vec<(FaultClass, u64)> {
     classes
 }
 
-/// When a fault begins and how long it lasts: inside of chaos.
+/// Picks a fault's start time and duration in milliseconds, so that it ends within the chaos phase.
 fn when(dice: &mut Dice, class: FaultClass, chaos_ms: u64) -> (u64, u64) {
     let lasts_ms = match class {
         FaultClass::LongOutage => dice.between(chaos_ms / 3, chaos_ms * 2 / 3),
         FaultClass::BootClockBack if dice.percent(50) => {
             dice.between(ALONE_MS_MIN, 2 * ALONE_MS_MIN).min(chaos_ms * 3 / 4)
         }
-        // Others need some time to take over what a node holds.
+        // Other nodes need time to take over the affected node's partitions.
         FaultClass::RollingRestart | FaultClass::DrainNode | FaultClass::RetireNode => {
             dice.between(chaos_ms / 4, chaos_ms / 2)
         }
@@ -112,10 +117,11 @@ fn when(dice: &mut Dice, class: FaultClass, chaos_ms: u64) -> (u64, u64) {
     (dice.between(chaos_ms / 50, chaos_ms - lasts_ms - 1), lasts_ms)
 }
 
-/// What a plan may destroy at most.
+/// The number of destructive or expensive faults that a plan may still add.
 struct Limits {
-    /// Disks that may still be destroyed in each region.
+    /// The number of disks that faults may still destroy, per region.
     disks: Vec<u16>,
+    /// The number of faults that may still remove, replace or wipe a node or a whole region.
     upheavals: u32,
     additions: u32,
     rolling_restarts: u32,
@@ -126,12 +132,14 @@ struct Limits {
 
 impl Limits {
     fn new(shape: &Shape) -> Self {
-        // A minority, but at least one: regions of two nodes are otherwise never tried.
+        // Allow the loss of a minority of a region's disks, but at least one. Otherwise, two-node regions
+        // would never lose a disk.
         let disks = shape.regions.iter().map(|region| (region.nodes.saturating_sub(1) / 2).max(1));
         let disks = disks.collect();
         Self { disks, upheavals: 1, additions: 2, rolling_restarts: 1, wrong_keys: 1, moves: 1, restores: 1 }
     }
 
+    /// Charges a fault to the budget, and returns whether the budget allowed it.
     fn allow(&mut self, fault: &Fault, shape: &Shape) -> bool {
         let node = match fault {
             Fault::RegionLost { .. } => return take(&mut self.upheavals),
@@ -150,7 +158,7 @@ impl Limits {
                 }
                 node
             }
-            // What a drained node has handed over leaves its disk.
+            // Draining counts as a disk loss, because the node deletes the data that it has handed over.
             Fault::BackupRestored { node }
             | Fault::OldSnapshot { node }
             | Fault::ClonedDisk { node }

@@ -1,5 +1,7 @@
-//! Draws a plan from a seed, swarm style: each seed decides which faults are on
-//! at all and how strong ("Swarm Testing", Groce et al., ISSTA 2012).
+//! Generates a random plan from a seed.
+//!
+//! The generator uses swarm testing: each seed decides which fault classes are enabled, and how frequent each
+//! one is ("Swarm Testing", Groce et al., ISSTA 2012).
 
 mod action;
 mod dice;
@@ -14,8 +16,10 @@ use self::dice::{Dice, Stream};
 pub use self::redis::{has_redis_workload, redis_steps};
 use super::{FaultClass, Level, PLAN_VERSION, Plan};
 
-/// The plan of a seed. Shape, faults and operations have generators of their own,
-/// so that a change of how one of them is drawn leaves the others as they were.
+/// Generates the random plan for a seed and simulation level.
+///
+/// The cluster shape, faults and operations each have their own random number generator, so a change to how
+/// one of them is generated does not shift the random numbers of the others.
 #[must_use]
 pub fn draw(seed: u64, level: Level) -> Plan {
     let mut dice = Dice::new(PLAN_VERSION, seed, level, Stream::Shape);

@@ -1,4 +1,4 @@
-//! What clients do: creates, a drawn mix of calls, races around log-outs, and crowds.
+//! Generates a plan's client operations: session creates, a random request mix, logout races and bursts.
 
 use super::super::{Action, Consistency, Level, PlannedOperation, SessionId, Shape, Token};
 use super::action::{Mix, grace_ms};
@@ -30,7 +30,8 @@ pub(super) fn draw(dice: &mut Dice, level: Level, shape: &Shape, chaos_ms: u64) 
             operations.extend(workload.crowd(dice, session, born_ms));
         }
     }
-    // Some sessions are busier than others: half of the calls go to a third of them.
+    // Skew the load: half of the requests go to the first third of the sessions, and the rest go to any
+    // session.
     let busy = born.get(..born.len().div_ceil(3)).unwrap_or_default();
     while (operations.len() as u64) < wanted {
         let among = if dice.percent(50) { busy } else { &born };
@@ -43,14 +44,14 @@ pub(super) fn draw(dice: &mut Dice, level: Level, shape: &Shape, chaos_ms: u64) 
     operations
 }
 
-/// Where the clients of a crowd are, and how many replicas they ask.
+/// Selects the regions and consistency levels of the requests in a burst.
 #[derive(Clone, Copy)]
 enum Crowd {
-    /// In one region: a majority there.
+    /// All clients are in one region and use `LocalQuorum`.
     Region,
-    /// Writers in one region ask a majority there, readers elsewhere all replicas.
+    /// Writers in one region use `LocalQuorum`, and readers in the other regions use `All`.
     World,
-    /// In one region: as all other calls.
+    /// All clients are in one region, and use the consistency levels of the plan's request mix.
     Mixed,
 }
 
@@ -66,8 +67,9 @@ impl Workload<'_> {
         dice.between(0, latest_ms)
     }
 
+    /// Picks a time in the chaos phase at which to use a session that was created at `created_ms`.
     fn later_ms(&self, dice: &mut Dice, born_ms: u64) -> u64 {
-        // Half a second is enough for most creations.
+        // Most creates complete within half a second.
         dice.between((born_ms + 500).min(self.chaos_ms - 1), self.chaos_ms - 1)
     }
 
@@ -86,7 +88,8 @@ impl Workload<'_> {
         }
     }
 
-    /// A log-out or another change, and calls of other clients within a few milliseconds, before it and after it.
+    /// Generates a logout or another write, plus requests from other clients that race with it within 15
+    /// milliseconds.
     fn race(&self, dice: &mut Dice, session: SessionId, born_ms: u64) -> Vec<PlannedOperation> {
         let at_ms = self.later_ms(dice, born_ms);
         let member = 0;
@@ -113,15 +116,15 @@ impl Workload<'_> {
                 (Action::Read, 2),
             ]);
             let rival = self.call(dice, near_ms, session, action.unwrap_or(Action::Touch));
-            // The next clients in number live in the next regions.
+            // Consecutive client numbers are in different regions, so the race spans regions.
             let client = (u64::from(first.client) + 1 + step % regions) % u64::from(self.shape.clients);
             race.push(PlannedOperation { client: client as u16, token: Token::None, ..rival });
         }
         race
     }
 
-    /// Calls on one session as close together as its clients can: what one of them has
-    /// just written, others read from another replica.
+    /// Generates a burst of requests on one session, so that clients read from one replica what others have
+    /// just written to another.
     fn crowd(&self, dice: &mut Dice, session: SessionId, born_ms: u64) -> Vec<PlannedOperation> {
         let at_ms = self.later_ms(dice, born_ms);
         let lasts_ms = dice.spread(10, 300);
@@ -143,7 +146,7 @@ impl Workload<'_> {
                     Crowd::World => (&elsewhere, Consistency::All),
                     Crowd::Mixed => (&here, call.consistency),
                 };
-                // They stand in line, and others behind them.
+                // Keep timeouts short, because each client's later requests queue behind these.
                 let timeout_ms = match consistency {
                     Consistency::All | Consistency::EachQuorum => dice.between(300, 1_000),
                     Consistency::LocalOne | Consistency::LocalQuorum => dice.between(100, 300),

@@ -1,7 +1,7 @@
-//! Draws the workload of Redis clients.
+//! Generates the workload of Redis clients.
 //!
-//! The load is light, so it comes in bursts in which several nodes contend for one key, and bursts
-//! gather around the start and the end of faults.
+//! The load is light, so it is concentrated in bursts in which several nodes contend for one key. Most bursts
+//! occur near the start or end of a fault.
 
 use super::super::redis::{Command, Family, Key, SLOTS, Step, Task};
 use super::super::{Fault, Level, Plan, PlannedFault};
@@ -9,9 +9,10 @@ use super::dice::{Dice, Stream};
 
 /// Scenarios with this prefix have Redis clients, as all random full-level plans do.
 const SCENARIO_PREFIX: &str = "redis-";
-/// Keys are replaced this often: a fault that voids a guarantee for a key does so for the rest of the run.
+/// The interval at which the workload switches to new keys. A fault that voids a guarantee for a key voids it
+/// for the rest of the run.
 const KEY_LIFETIME_MS: u64 = 12_000;
-/// The steps of a burst start within this time.
+/// The time window in which all writers of a burst start, in milliseconds.
 const BURST_MS: u64 = 15;
 
 const FAMILIES: &[(Family, u64)] = &[
@@ -23,10 +24,10 @@ const FAMILIES: &[(Family, u64)] = &[
     (Family::Pair, 3),
 ];
 
-/// The Redis workload of a plan, by time.
+/// Generates the Redis workload of a plan, sorted by start time.
 ///
-/// It follows from the seed, the regions and the faults. Each fault has its own generator, so that a
-/// shrunk plan keeps the steps around the faults that remain.
+/// The workload is derived from the plan's seed, regions and faults. Each fault has its own random number
+/// generator, so a shrunk plan keeps the tasks around its remaining faults.
 #[must_use]
 pub fn redis_steps(plan: &Plan) -> Vec<Step> {
     if !has_redis_workload(plan) {
@@ -41,7 +42,7 @@ pub fn redis_steps(plan: &Plan) -> Vec<Step> {
     steps
 }
 
-/// Whether [`redis_steps`] draws anything for a plan.
+/// Returns whether a plan has Redis clients, and so whether [`generate_redis_tasks`] generates any tasks.
 #[must_use]
 pub fn has_redis_workload(plan: &Plan) -> bool {
     plan.level == Level::Full && plan.scenario.as_ref().is_none_or(|name| name.starts_with(SCENARIO_PREFIX))
@@ -59,6 +60,7 @@ impl<'a> Workload<'a> {
         Self { plan, dice, steps: Vec::new() }
     }
 
+    /// Generates the bursts and logout races that run throughout the chaos phase, regardless of faults.
     fn background(mut self) -> Vec<Step> {
         let mut at_ms = 0;
         while at_ms < self.plan.chaos_ms {
@@ -82,7 +84,7 @@ impl<'a> Workload<'a> {
         self.steps
     }
 
-    /// Uses one key just before a fault, during the failover, and as the fault ends.
+    /// Generates tasks that use one key just before a fault, during the failover, and as the fault ends.
     fn around(mut self, planned: &PlannedFault) -> Vec<Step> {
         let start_ms = planned.at_ms;
         let end_ms = start_ms + planned.lasts_ms;
@@ -100,7 +102,8 @@ impl<'a> Workload<'a> {
         if !is_minor {
             let before_ms = start_ms.saturating_sub(self.dice.between(10, 80));
             self.burst(before_ms, region, key);
-            // Reads at every node: a frozen node finds one waiting when it resumes.
+            // Send a read to each of three nodes just before the fault ends, so that a paused node finds one
+            // waiting when it resumes.
             for node in 0..3 {
                 let task = Task::Pipeline(vec![(key, Command::Read)]);
                 self.steps.push(Step { at_ms: end_ms.saturating_sub(30), region, node, task });
@@ -115,6 +118,8 @@ impl<'a> Workload<'a> {
         self.dice.between(0, self.plan.shape.regions.len() as u64 - 1) as usize
     }
 
+    /// Returns the region that a fault targets, or a random region if the fault names no single region or
+    /// node.
     fn region_of(&mut self, fault: &Fault) -> usize {
         if let Fault::RegionCut { region, .. } | Fault::AddNode { region } | Fault::Overload { region } =
             fault
@@ -131,7 +136,7 @@ impl<'a> Workload<'a> {
     }
 
     fn push(&mut self, at_ms: u64, region: usize, task: Task) {
-        // 60 is a multiple of every region size.
+        // 60 is a multiple of every region size, so each node is equally likely to be selected.
         let node = self.dice.between(0, 59) as usize;
         self.steps.push(Step { at_ms, region, node, task });
     }
@@ -182,7 +187,8 @@ impl<'a> Workload<'a> {
         }
     }
 
-    /// A login, a slow request in any region, a logout that races its save, and a later request.
+    /// Schedules a login, a slow web request in any region, a logout that races with that request's save, and
+    /// a later request.
     fn logout_race(&mut self, at_ms: u64, region: usize) {
         let family = self.dice.pick_or(&[Family::ExpressSession, Family::PhpSession], Family::PhpSession);
         let key = Key { family, home: None, number: at_ms };

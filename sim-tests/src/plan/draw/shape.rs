@@ -1,4 +1,4 @@
-//! The cluster and its settings.
+//! Generates a random cluster topology and its settings.
 
 use super::super::{Latency, Level, RegionShape, Shape};
 use super::dice::Dice;
@@ -10,6 +10,8 @@ const CLOCK_OFFSET_MS_MAX: u64 = 500;
 pub(super) fn draw(dice: &mut Dice, level: Level, chaos_ms: u64) -> Shape {
     let regions = regions(dice, level);
     let nodes: u16 = regions.iter().map(|region| region.nodes).sum();
+    // Two clocks that are each off by at most half of the permitted offset stay within that offset of each
+    // other.
     let half = (CLOCK_OFFSET_MS_MAX / 2) as i64;
     let half = if dice.percent(20) { 0 } else { half };
     let clock_offsets_ms = (0..nodes).map(|_| dice.signed(half)).collect();
@@ -44,9 +46,9 @@ pub(super) fn draw(dice: &mut Dice, level: Level, chaos_ms: u64) -> Shape {
         block_bytes_max,
         cache_bytes_max: if dice.percent(40) { dice.spread(2 << 10, 64 << 10) as usize } else { 64 << 20 },
         buffer_bytes_max: match level {
-            // So small that a peer that stalls for a second is too slow.
+            // The smallest buffers overflow if a peer stalls for a second.
             Level::Core => dice.pick_or(&[512, 4 << 10, 64 << 10, 16 << 20], 16 << 20),
-            // The least that the product's configuration lets pass.
+            // The smallest value here is the minimum that the node's configuration accepts.
             Level::Full => dice.pick_or(&[64 << 10, 256 << 10, 4 << 20, 16 << 20], 16 << 20),
         },
         sync_us: latency(dice, (50, 3_000), 8),
@@ -58,7 +60,7 @@ pub(super) fn draw(dice: &mut Dice, level: Level, chaos_ms: u64) -> Shape {
     }
 }
 
-/// The least log that the product allows, so that an outage can outlast it.
+/// Shrinks the replication log to the minimum allowed size, so that an outage can outlast the log.
 pub(super) fn shorten_log(shape: &mut Shape) {
     shape.block_bytes_max = BLOCK_BYTES_MIN;
     shape.log_disk_bytes_max = 4 * BLOCK_BYTES_MIN as u64;
@@ -73,7 +75,7 @@ fn regions(dice: &mut Dice, level: Level) -> Vec<RegionShape> {
             while u64::from(nodes.iter().sum::<u16>()) < wanted {
                 let least = nodes.iter().copied().min().unwrap_or_default();
                 let place = dice.between(0, regions as u64 - 1) as usize;
-                // No region is more than two ahead of another.
+                // Keep the region sizes within two nodes of each other.
                 if let Some(count) = nodes.get_mut(place).filter(|count| **count < least + 2) {
                     *count += 1;
                 }
@@ -98,12 +100,14 @@ fn replicas(dice: &mut Dice, regions: &[RegionShape]) -> u32 {
     drawn.min(largest)
 }
 
-/// The shortest lies in the range; the longest is up to so many times as long.
+/// Picks a latency range whose minimum is between `min` and `max` microseconds, and whose maximum is up to
+/// `ratio_max` times that minimum.
 fn latency(dice: &mut Dice, (min, max): (u64, u64), times_max: u64) -> Latency {
     let us_min = dice.spread(min, max);
     Latency { us_min, us_max: dice.between(us_min, us_min * times_max) }
 }
 
+/// Picks the idle and absolute timeouts of sessions, in that order.
 fn timeouts(dice: &mut Dice, chaos_ms: u64) -> (u64, u64) {
     const HOUR_MS: u64 = 3_600_000;
     let idle_ms = if dice.percent(40) { dice.between(2_000, 15_000) } else { dice.spread(60_000, HOUR_MS) };

@@ -1,17 +1,17 @@
-//! Who is in a fault's hands, and when.
+//! Tracks which nodes are reserved by planned faults, and for how long.
 //!
-//! At the full level a fault has its nodes to itself, and another one that wants
-//! them meanwhile does nothing. So that a plan has as many faults as it says, none
-//! is drawn of which that is known beforehand.
+//! At the full level, a fault has exclusive use of its nodes, and another fault that needs them at the same
+//! time does nothing. The generator skips faults with such a predictable conflict, so that most planned
+//! faults are actually injected.
 
 use super::super::{Fault, NodeId, PlannedFault, Shape};
 
-/// Nodes in the hands of the faults drawn so far.
+/// The nodes that the faults generated so far have reserved, each with a start and end time in milliseconds.
 #[derive(Default)]
 pub(super) struct Taken(Vec<(NodeId, u64, u64)>);
 
 impl Taken {
-    /// Whether no other fault has one of this fault's nodes at that time.
+    /// Returns whether all nodes that a fault needs are unreserved for the fault's whole duration.
     pub(super) fn leaves(&self, planned: &PlannedFault, shape: &Shape) -> bool {
         let (from_ms, until_ms) = span_ms(planned);
         let nodes = nodes(&planned.fault, shape);
@@ -21,9 +21,9 @@ impl Taken {
         !self.0.iter().any(clashes)
     }
 
-    /// Takes a fault's nodes.
+    /// Reserves a fault's nodes for its duration, or permanently if the fault destroys them.
     pub(super) fn take(&mut self, planned: &PlannedFault, shape: &Shape) {
-        // What is copied goes on as it was.
+        // Cloning a disk does not disturb the original node, so it stays available to other faults.
         if !matches!(planned.fault, Fault::ClonedDisk { .. }) {
             let (from_ms, until_ms) = span_ms(planned);
             self.0.extend(nodes(&planned.fault, shape).into_iter().map(|node| (node, from_ms, until_ms)));
@@ -36,10 +36,10 @@ fn span_ms(planned: &PlannedFault) -> (u64, u64) {
     (planned.at_ms, until_ms)
 }
 
-/// What a fault must have to itself, or at least find running.
+/// Returns the nodes that a fault needs exclusively, or at least needs to be running.
 fn nodes(fault: &Fault, shape: &Shape) -> Vec<NodeId> {
     match fault {
-        // These leave the node running, and find it running or do not mind.
+        // These faults leave the node running, and can overlap with other faults on it.
         Fault::SlowDisk { .. }
         | Fault::ClockDrift { .. }
         | Fault::ClockStep { .. }

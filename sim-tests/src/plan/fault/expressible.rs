@@ -1,9 +1,9 @@
-//! Which level can express which fault.
+//! Defines which fault classes each simulation level supports.
 
 use super::FaultClass;
 use crate::plan::Level;
 
-/// Fault classes that the core level cannot express, each with the reason.
+/// The fault classes that the core level cannot simulate, each with the reason.
 const BEYOND_CORE: &[(FaultClass, &str)] = &[
     (FaultClass::WrongKey, "the service that checks a joining node's key is stubbed out"),
     (FaultClass::NodesMoved, "Raft is stubbed out, so it has no peer addresses"),
@@ -11,19 +11,19 @@ const BEYOND_CORE: &[(FaultClass, &str)] = &[
     (FaultClass::Restore, "the export service is not simulated"),
 ];
 
-/// Fault classes that the full level cannot express, each with the reason.
+/// The fault classes that the full level cannot simulate, each with the reason.
 pub const INEXPRESSIBLE: &[(FaultClass, &str)] = &[
     (FaultClass::Duplicate, "nodes use TCP, which does not duplicate messages"),
     (FaultClass::Reorder, "nodes use TCP, which does not reorder messages within a connection"),
     (FaultClass::Poison, "every peer runs the production code, which sends no invalid entries"),
 ];
 
-/// The fault classes that a level can express.
+/// Returns the fault classes that a level can simulate.
 pub fn expressible(level: Level) -> impl Iterator<Item = FaultClass> {
     FaultClass::ALL.iter().copied().filter(move |class| is_expressible(level, *class))
 }
 
-/// Whether a level can express a fault class.
+/// Returns whether a level can simulate a fault class.
 #[must_use]
 pub fn is_expressible(level: Level, class: FaultClass) -> bool {
     let beyond = match level {

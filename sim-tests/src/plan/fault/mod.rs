@@ -1,4 +1,4 @@
-//! What goes wrong.
+//! The faults that a plan can inject.
 
 mod expressible;
 mod particulars;
@@ -12,25 +12,25 @@ pub use table::{Fault, FaultClass};
 
 use super::NodeId;
 
-/// What happens to messages across a cut.
+/// Determines what happens to messages that are sent across a network partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cut {
-    /// They are lost, and connections break once that is noticed.
+    /// Messages are dropped, and connections break once the loss is detected.
     Drop,
-    /// They wait, and arrive after the heal.
+    /// Messages are queued, and delivered when the partition heals.
     Hold,
 }
 
-/// A fault and its time.
+/// A fault together with its start time and duration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PlannedFault {
-    /// When it begins, in milliseconds from the start of chaos.
+    /// The fault's start time, in milliseconds from the start of the chaos phase.
     pub at_ms: u64,
-    /// How long it lasts, in milliseconds.
+    /// The fault's duration, in milliseconds.
     pub lasts_ms: u64,
-    /// The fault.
+    /// The fault to inject.
     pub fault: Fault,
 }
 
@@ -65,14 +65,14 @@ macro_rules! one_node {
 }
 
 impl Fault {
-    /// The one node, its disk or its clock that the fault acts on; none for a fault of the
-    /// network, of a region or of the whole cluster.
+    /// Returns the single node whose process, disk or clock the fault targets. Returns `None` for network
+    /// faults, and for faults of a region or the whole cluster.
     #[must_use]
     pub fn node(&self) -> Option<NodeId> {
         one_node!(self).copied()
     }
 
-    /// As [`Self::node`], to be changed.
+    /// Returns a mutable reference to the node that [`Self::node`] returns.
     pub fn node_mut(&mut self) -> Option<&mut NodeId> {
         one_node!(self)
     }

@@ -1,47 +1,52 @@
-//! Where the particulars of a fault come from.
+//! The trait that supplies a fault's parameters, either randomly or from a drill file.
 
 use std::ops::RangeInclusive;
 
 use super::Cut;
 use crate::plan::NodeId;
 
-/// Gives the particulars of one fault, in the order in which the table of faults names them.
+/// Supplies the parameters of one fault, in the order in which the fault table lists them.
 ///
-/// Dice give them to the plan of a seed, and the author of a drill writes them down. `field` is the name
-/// in the drill's file. `drawn` is the range that dice stay within; a drill may go beyond it.
+/// A random plan generates the parameters, and a drill reads them from its file. In the methods, `field` is
+/// the parameter's name in a drill file. `random_range` bounds generated values, but a drill may exceed it.
 pub(crate) trait Particulars {
-    /// Why a particular cannot be given.
+    /// The error that is returned for a missing or invalid parameter.
     type Error;
 
+    /// Returns the index of the region that the fault targets.
     fn region(&mut self) -> Result<u16, Self::Error>;
 
     fn cut(&mut self) -> Result<Cut, Self::Error>;
 
+    /// Returns a node that the fault targets.
     fn node(&mut self, field: &'static str) -> Result<NodeId, Self::Error>;
 
-    /// The other end of a link that begins at `from`.
+    /// Returns the node at the other end of a link that starts at `from`.
     fn peer(&mut self, field: &'static str, from: NodeId) -> Result<NodeId, Self::Error>;
 
-    /// The nodes on one side of a partition. `bridge` is the node that both sides see, and is on neither.
+    /// Returns the nodes on one side of a network partition. `bridge` is a node that both sides can reach,
+    /// and that belongs to neither.
     fn side(&mut self, field: &'static str, bridge: Option<NodeId>) -> Result<Vec<NodeId>, Self::Error>;
 
-    /// Some nodes, or all.
+    /// Returns the nodes that the fault targets, which may be all nodes.
     fn nodes(&mut self, field: &'static str) -> Result<Vec<NodeId>, Self::Error>;
 
-    /// How many of a thousand messages the fault acts on.
+    /// Returns how many of every 1,000 messages the fault affects.
     fn permille(&mut self, drawn: RangeInclusive<u64>) -> Result<u16, Self::Error>;
 
-    /// By how many milliseconds something takes longer. `example` is shown to an author who left it out.
+    /// Returns the latency that the fault adds, in milliseconds. `example` appears in the error if a drill
+    /// omits the value.
     fn slower_ms(&mut self, example: &'static str, drawn: RangeInclusive<u64>) -> Result<u64, Self::Error>;
 
+    /// Returns the value of a boolean parameter.
     fn flag(&mut self, field: &'static str) -> Result<bool, Self::Error>;
 
-    /// How many parts per million a clock gains, or loses if negative.
+    /// Returns a clock's drift in parts per million. A negative value makes the clock run slow.
     fn drift_ppm(&mut self) -> Result<i32, Self::Error>;
 
-    /// By how many milliseconds a clock jumps ahead, or back if negative.
+    /// Returns the size of a clock jump in milliseconds. A negative value moves the clock backward.
     fn clock_step_ms(&mut self) -> Result<i64, Self::Error>;
 
-    /// By how many milliseconds a clock is set back.
+    /// Returns how far a clock is set back, in milliseconds.
     fn clock_back_ms(&mut self) -> Result<u64, Self::Error>;
 }

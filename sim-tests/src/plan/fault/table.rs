@@ -1,15 +1,16 @@
-//! The table of faults: what each is called, what it does, and which particulars it has.
+//! The fault table, which defines the name, effect and parameters of every fault class.
 //!
-//! Plans that a seed draws and drills that people write both go by this table.
+//! Both random plans and handwritten drills use this table.
 
 use serde::{Deserialize, Serialize};
 
 use super::{Cut, Particulars};
 use crate::plan::NodeId;
 
-/// Makes [`Fault`] and [`FaultClass`] of the table below, in which a row is
-/// `Class "name in plans and drills" "name in tables" { particulars };`.
-/// After each particular stands the method of [`Particulars`] that gives it.
+/// Generates [`Fault`] and [`FaultClass`] from the table below.
+///
+/// Each row has the form `Class "name in plans and drills" "display name" { parameters };`. Each parameter is
+/// followed by the [`FaultParameterSource`] method that supplies it.
 macro_rules! faults {
     ($(
         $(#[$meaning:meta])*
@@ -19,8 +20,10 @@ macro_rules! faults {
             $field:ident: $type:ty = $give:ident($($argument:expr),*)
         ),* $(,)? })?;
     )*) => {
-        /// One fault. Nodes and regions are places in the plan. A fault that no longer
-        /// applies when its time comes (the node is down already) does nothing.
+        /// A fault and its parameters. Nodes and regions are identified by their indexes in the plan.
+        ///
+        /// A fault does nothing if it no longer applies at its start time, for example because the node is
+        /// already down.
         #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
         pub enum Fault {
             $(
@@ -30,38 +33,38 @@ macro_rules! faults {
             ),*
         }
 
-        /// A fault without its particulars; coverage is counted by it.
+        /// The kind of a fault, without its parameters. Coverage is counted per class.
         ///
-        /// The order decides what a seed draws and what a trace hashes to: a new class goes to the end.
+        /// Add new classes at the end, because the order affects generated plans and trace hashes.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
         pub enum FaultClass {
             $( $(#[$meaning])* #[serde(rename = $kind)] $class ),*
         }
 
         impl FaultClass {
-            /// All classes.
+            /// All fault classes, in declaration order.
             pub const ALL: &[Self] = &[$(Self::$class),*];
 
-            /// Its name in tables.
+            /// Returns the class's display name, which is used in summary tables.
             #[must_use]
             pub fn name(self) -> &'static str {
                 match self { $(Self::$class => $name),* }
             }
 
-            /// Its name in plans and drills.
+            /// Returns the class's name as it is written in plans and drill files.
             pub(crate) fn kind(self) -> &'static str {
                 match self { $(Self::$class => $kind),* }
             }
         }
 
         impl Fault {
-            /// Its class.
+            /// Returns the class of this fault.
             #[must_use]
             pub fn class(&self) -> FaultClass {
                 match self { $(Self::$class { .. } => FaultClass::$class),* }
             }
 
-            /// The fault of a class, with particulars as they are given.
+            /// Builds a fault of the given class, and takes its parameters from the given source.
             pub(crate) fn of_class<P: Particulars>(class: FaultClass, given: &mut P) -> Result<Self, P::Error> {
                 Ok(match class {
                     $(FaultClass::$class => {
@@ -75,225 +78,228 @@ macro_rules! faults {
 }
 
 faults! {
-    /// A region sees no other region.
+    /// A network partition isolates one region from all others.
     RegionCut "region_cut" "region cut" {
-        /// Which.
+        /// The index of the isolated region.
         region: u16 = region(),
-        /// What happens to messages.
+        /// Whether messages across the partition are dropped or queued.
         cut: Cut = cut(),
     };
-    /// Nodes on different sides do not see each other. Nodes not named are on the right.
+    /// A network partition splits the nodes into two sides that cannot reach each other.
     Partition "partition" "partition" {
-        /// One side.
+        /// The nodes on one side. All other nodes are on the other side.
         left: Vec<NodeId> = side("left", None),
-        /// What happens to messages.
+        /// Whether messages across the partition are dropped or queued.
         cut: Cut = cut(),
     };
-    /// Messages from one node to another are lost; the other way they pass.
+    /// Messages from one node to another are dropped, while the opposite direction still works.
     OneWay "one_way" "one-way cut" {
-        /// The sender.
+        /// The node whose messages are dropped.
         from: NodeId = node("from"),
-        /// The receiver.
+        /// The node that does not receive the messages.
         to: NodeId = peer("to", from),
     };
-    /// Two halves that only one node sees both of.
+    /// A network partition splits the nodes into two sides, and only one bridge node can reach both.
     Bridge "bridge" "bridge partition" {
-        /// That node.
+        /// The bridge node, which can reach both sides.
         node: NodeId = node("node"),
-        /// One half, without that node.
+        /// The nodes on one side, excluding the bridge node.
         left: Vec<NodeId> = side("left", Some(node)),
     };
-    /// Messages from one node to another wait.
+    /// Messages from one node to another are queued until the fault ends.
     Clog "clog" "clogged link" {
-        /// The sender.
+        /// The node whose messages are queued.
         from: NodeId = node("from"),
-        /// The receiver.
+        /// The node that receives the messages late.
         to: NodeId = peer("to", from),
     };
-    /// Messages are lost, on all links.
+    /// Messages are randomly dropped on all links.
     Loss "loss" "loss" {
-        /// So many of a thousand.
+        /// The number of messages that are dropped per 1,000.
         permille: u16 = permille(5..=250),
     };
-    /// Messages come twice, the second time later.
+    /// Messages are randomly delivered twice, and the copy arrives later.
     Duplicate "duplicate" "duplicates" {
-        /// So many of a thousand.
+        /// The number of messages that are duplicated per 1,000.
         permille: u16 = permille(10..=300),
     };
-    /// Messages overtake each other.
+    /// Messages are randomly delivered out of order.
     Reorder "reorder" "reordering" {
-        /// So many of a thousand.
+        /// The number of messages that are reordered per 1,000.
         permille: u16 = permille(10..=500),
     };
-    /// All links between regions are slower.
+    /// All links between regions have higher latency.
     Delay "delay" "delay" {
-        /// By so many milliseconds each way.
+        /// The added one-way latency, in milliseconds.
         extra_ms: u64 = slower_ms("200ms", 20..=1_000),
     };
-    /// The connections between two nodes break, once.
+    /// The connections between two nodes are reset once.
     Reset "reset" "connection reset" {
-        /// One node.
+        /// The node at one end of the connections.
         a: NodeId = node("from"),
-        /// The other node.
+        /// The node at the other end of the connections.
         b: NodeId = peer("to", a),
     };
-    /// A node loses power and starts again when the fault ends. What was not synced is lost.
+    /// A node loses power and its unsynced writes. It restarts when the fault ends.
     PowerLoss "power_loss" "power loss" {
-        /// Which.
+        /// The node that loses power.
         node: NodeId = node("node"),
-        /// Some of what was not synced is on the disk all the same.
+        /// Whether some of the unsynced data still reaches the disk, as in a torn write.
         torn: bool = flag("torn"),
     };
-    /// A region loses power, and starts again with its disks when the fault ends.
+    /// All nodes of a region lose power. They restart with their disks when the fault ends.
     RegionPowerLoss "region_power_loss" "region power loss" {
-        /// Which.
+        /// The index of the region that loses power.
         region: u16 = region(),
     };
-    /// A node does nothing for a while, then goes on as if nothing had been.
+    /// A node's process is suspended, and resumes with its state intact when the fault ends.
     Pause "pause" "pause" {
-        /// Which.
+        /// The node that is suspended.
         node: NodeId = node("node"),
     };
-    /// A node is away until the others' logs no longer reach back to it. Its clients' writes go on elsewhere.
+    /// A node is down until the writes that it missed are no longer in its peers' logs. Its clients continue
+    /// to write through other nodes.
     LongOutage "long_outage" "long outage" {
-        /// Which.
+        /// The node that is down.
         node: NodeId = node("node"),
     };
-    /// A region is lost with its disks; new nodes of other names take its place when the fault ends.
+    /// A region is destroyed together with its disks. New nodes with different names replace it when the
+    /// fault ends.
     RegionLost "region_lost" "region lost" {
-        /// Which.
+        /// The index of the region that is destroyed.
         region: u16 = region(),
     };
     /// A node's wall clock runs fast or slow.
     ClockDrift "clock_drift" "clock drift" {
-        /// Which.
+        /// The node whose clock drifts.
         node: NodeId = node("node"),
-        /// By so many parts per million.
+        /// The drift in parts per million. A negative value makes the clock run slow.
         ppm: i32 = drift_ppm(),
     };
-    /// A node's wall clock jumps, and back when the fault ends.
+    /// A node's wall clock jumps, and jumps back when the fault ends.
     ClockStep "clock_step" "clock step" {
-        /// Which.
+        /// The node whose clock jumps.
         node: NodeId = node("node"),
-        /// By so many milliseconds.
+        /// The size of the jump in milliseconds. A negative value moves the clock backward.
         by_ms: i64 = clock_step_ms(),
     };
     /// A node restarts with its clock set back.
     BootClockBack "boot_clock_back" "clock back at boot" {
-        /// Which.
+        /// The node that restarts.
         node: NodeId = node("node"),
-        /// By so many milliseconds.
+        /// How far the clock is set back, in milliseconds.
         by_ms: u64 = clock_back_ms(),
     };
-    /// A node's next sync fails. It is restarted when the fault ends.
+    /// A node's next fsync fails. The node is restarted when the fault ends.
     FailedSync "failed_sync" "failed sync" {
-        /// Which.
+        /// The node whose fsync fails.
         node: NodeId = node("node"),
     };
-    /// A node's disk takes no more. It is restarted with room when the fault ends.
+    /// A node's disk is full. The node is restarted with free space when the fault ends.
     DiskFull "disk_full" "disk full" {
-        /// Which.
+        /// The node whose disk is full.
         node: NodeId = node("node"),
     };
-    /// All reads and writes of a node's disk fail. It is restarted when the fault ends.
+    /// All reads and writes on a node's disk fail. The node is restarted when the fault ends.
     DiskError "disk_error" "disk error" {
-        /// Which.
+        /// The node whose disk fails.
         node: NodeId = node("node"),
     };
     /// A node's disk is slow.
     SlowDisk "slow_disk" "slow disk" {
-        /// Which.
+        /// The node whose disk is slow.
         node: NodeId = node("node"),
-        /// Each call takes so many milliseconds longer.
+        /// The latency that is added to each disk operation, in milliseconds.
         by_ms: u64 = slower_ms("50ms", 2..=500),
     };
-    /// A node loses power, and one bit of a session record flips before it starts again.
+    /// A node loses power, and one bit of a stored session record flips before the node restarts.
     BitFlip "bit_flip" "bit flip" {
-        /// Which.
+        /// The node whose record is corrupted.
         node: NodeId = node("node"),
     };
-    /// A node joins; it stays.
+    /// A new node joins the cluster, and remains after the fault ends.
     AddNode "add_node" "node added" {
-        /// In which region.
+        /// The index of the region that the node joins.
         region: u16 = region(),
     };
-    /// A node is removed for good.
+    /// A node is permanently removed from the cluster.
     RemoveNode "remove_node" "node removed" {
-        /// Which.
+        /// The node to remove.
         node: NodeId = node("node"),
     };
-    /// A node is drained, and takes part again when the fault ends.
+    /// A node is drained, and becomes active again when the fault ends.
     DrainNode "drain_node" "node drained" {
-        /// Which.
+        /// The node to drain.
         node: NodeId = node("node"),
     };
-    /// A node is drained, and removed for good once all that it had is elsewhere.
+    /// A node is drained, and is permanently removed once it has handed over all of its data.
     RetireNode "retire_node" "node drained and removed" {
-        /// Which.
+        /// The node to drain and remove.
         node: NodeId = node("node"),
     };
-    /// A node is lost with its disk and removed; one with an empty disk takes its name and
-    /// place when the fault ends.
+    /// A node is lost together with its disk, and is removed. When the fault ends, a node with the same name
+    /// and an empty disk replaces it.
     ReplaceNode "replace_node" "node replaced" {
-        /// Which.
+        /// The node to replace.
         node: NodeId = node("node"),
     };
-    /// A removed node's disk starts again under its old name.
+    /// A removed node restarts with its old disk and name.
     RemovedNodeReturns "removed_node_returns" "removed node returns" {
-        /// Which; removed first if it is not.
+        /// The node that returns. It is removed first if it is still a member.
         node: NodeId = node("node"),
     };
-    /// A node loses its disk and starts empty under its old name.
+    /// A node loses its disk, and restarts with an empty disk under its old name.
     WipedNode "wiped_node" "wiped node" {
-        /// Which.
+        /// The node whose disk is wiped.
         node: NodeId = node("node"),
     };
-    /// A second node starts with a copy of another's disk.
+    /// An additional node starts with a copy of an existing node's disk.
     ClonedDisk "cloned_disk" "cloned disk" {
-        /// Whose disk.
+        /// The node whose disk is copied.
         node: NodeId = node("node"),
     };
-    /// A node starts again from a copy of its disk made when the fault began. Raft's log
-    /// and vote stay as they are.
+    /// A node restarts from a backup of its disk that was taken when the fault started. Its Raft log and vote
+    /// are not rolled back.
     BackupRestored "backup_restored" "backup restored" {
-        /// Which.
+        /// The node that is restored from the backup.
         node: NodeId = node("node"),
     };
-    /// A peer sends entries that are malformed, too large, or lie about who made them.
+    /// A peer sends log entries that are malformed, are too large or have a forged origin.
     Poison "poison" "poison" {
-        /// Through which node's link.
+        /// The node whose link carries the invalid entries.
         node: NodeId = node("node"),
     };
-    /// Every node of the cluster is restarted in order, one after the other.
+    /// All nodes are restarted gracefully, one at a time.
     RollingRestart "rolling_restart" "rolling restart";
-    /// A client sends calls at many times the usual rate.
+    /// A client sends requests at many times the usual rate.
     Overload "overload" "overload" {
-        /// To the nodes of this region.
+        /// The index of the region whose nodes receive the load.
         region: u16 = region(),
     };
-    /// A node with another cluster key wants to join.
+    /// A node with the wrong cluster key tries to join.
     WrongKey "wrong_key" "wrong key" {
-        /// In which region.
+        /// The index of the region that the node tries to join.
         region: u16 = region(),
     };
-    /// Nodes are stopped in order, and come back at other addresses when the fault ends.
+    /// Nodes are shut down gracefully, and restart at different addresses when the fault ends.
     NodesMoved "nodes_moved" "nodes moved" {
-        /// Which.
+        /// The nodes that change their addresses.
         nodes: Vec<NodeId> = nodes("nodes"),
     };
     /// All nodes of an availability zone lose power. A plan with this fault has three zones in each region.
     ZoneLoss "zone_loss" "zone loss" {
-        /// One node of the zone.
+        /// Any node in the zone that loses power.
         node: NodeId = node("node"),
     };
-    /// A node starts again from a snapshot of its whole disk, Raft's log and vote included, made when the fault began.
+    /// A node restarts from a snapshot of its whole disk that was taken when the fault started. The snapshot
+    /// includes its Raft log and vote.
     OldSnapshot "old_snapshot" "old snapshot" {
-        /// Which.
+        /// The node that is restored from the snapshot.
         node: NodeId = node("node"),
     };
-    /// A backup is made when the fault begins, and restored into the running cluster when it ends.
+    /// A backup is taken when the fault starts, and restored into the running cluster when the fault ends.
     Restore "restore" "restore" {
-        /// Through the nodes of this region.
+        /// The index of the region whose nodes serve the backup and the restore.
         region: u16 = region(),
     };
 }

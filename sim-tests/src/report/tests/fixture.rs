@@ -1,4 +1,5 @@
-//! Runs made by hand: nine nodes in three regions, faults of many kinds, calls of all endings.
+//! Synthetic runs for the report tests, with nine nodes in three regions, many kinds of faults, and every
+//! kind of request result.
 
 use std::collections::BTreeMap;
 
@@ -113,7 +114,8 @@ pub(super) fn plan() -> Plan {
     }
 }
 
-/// What happened, in any order; sorted by time at the end.
+/// Events with their times in microseconds. They can be added in any order, and are sorted when the outcome
+/// is built.
 struct Timeline(Vec<(u64, Happening)>);
 
 impl Timeline {
@@ -126,6 +128,7 @@ impl Timeline {
     }
 }
 
+/// Returns the latency in milliseconds and the result for the request with the given number.
 fn answer(number: usize, node: NodeId) -> (u64, Option<Answer>) {
     let content = Content {
         attributes: BTreeMap::from([("a1".into(), "v9".into())]),
@@ -285,7 +288,7 @@ pub(super) fn broken() -> Outcome {
     outcome
 }
 
-/// Thirty thousand calls and a cluster that never comes to rest.
+/// Returns a run with 30,000 requests, in which the nodes change state constantly.
 pub(super) fn huge() -> (Plan, Outcome) {
     let (mut plan, mut timeline) = (plan(), Timeline(Vec::new()));
     plan.shape.partition_count = 64;

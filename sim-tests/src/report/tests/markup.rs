@@ -1,10 +1,10 @@
-//! A small check of markup: tags balance, attributes are quoted, ids are unique.
+//! A minimal HTML checker. It verifies that tags are balanced, attributes are quoted, and IDs are unique.
 
 use std::collections::BTreeSet;
 
 const RAW: [&str; 2] = ["style", "script"];
 
-/// Checks a page that is written as XML would have it, but for its style and script.
+/// Checks that a page is well-formed XML, except for the contents of its `style` and `script` elements.
 pub(super) fn check(page: &str) -> Result<(), String> {
     let mut rest = page.strip_prefix("<!DOCTYPE html>\n").ok_or("no doctype")?;
     let (mut open, mut ids): (Vec<&str>, BTreeSet<&str>) = (Vec::new(), BTreeSet::new());

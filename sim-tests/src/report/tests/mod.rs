@@ -1,4 +1,4 @@
-//! The page is whole, safe, small and always the same.
+//! Tests that the HTML report is complete, properly escaped, small and deterministic.
 
 mod fixture;
 mod markup;
@@ -147,7 +147,8 @@ fn a_run_without_a_timeline_still_has_a_verdict() {
     markup::check(&page).unwrap();
 }
 
-/// Writes the pages, to be looked at: `REPORT_FOLDER=... cargo test report_pages -- --ignored`.
+/// Writes sample reports for manual inspection: `REPORT_FOLDER=... cargo test write_sample_reports --
+/// --ignored`.
 #[test]
 #[ignore = "writes files to look at"]
 fn report_pages() {

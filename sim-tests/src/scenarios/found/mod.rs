@@ -1,24 +1,24 @@
-//! Past failures: each plan that once broke an invariant, shrunk, stays here with a name.
+//! Regression tests: shrunk plans that once violated an invariant.
 //!
-//! `sojourn-sim shrink SEED -o sim-tests/src/scenarios/found/NAME.json` writes
-//! the plan; an entry of [`FOUND`] names it and says what had gone wrong.
+//! To add one, save the plan with `sojourn-sim shrink SEED -o sim-tests/src/scenarios/found/NAME.json`. Then
+//! add an entry to [`REGRESSIONS`] that names the plan and describes the bug.
 
 use super::{Scenario, Scene};
 use crate::plan::Level;
 
-/// A plan that once broke an invariant.
+/// A stored plan that once violated an invariant, with the seed and level that reproduced the failure.
 #[derive(Clone, Copy, Debug)]
 pub struct Found {
-    /// Its name, and what had gone wrong.
+    /// The stored plan, with its name and a description of the bug.
     pub scenario: Scenario,
-    /// The seed that broke it.
+    /// The seed of the run that failed.
     pub seed: u64,
-    /// The level at which it broke.
+    /// The simulation level of the run that failed.
     pub level: Level,
 }
 
 impl Found {
-    /// An entry for a plan that is stored as JSON.
+    /// Creates a regression test from a plan in JSON format.
     #[must_use]
     pub const fn stored(
         name: &'static str,
@@ -30,7 +30,7 @@ impl Found {
     }
 }
 
-/// All of them.
+/// All regression plans. `cargo test` runs each one with its original seed and level.
 pub const FOUND: &[Found] = &[
     Found::stored(
         "removal-by-a-wrong-clock",

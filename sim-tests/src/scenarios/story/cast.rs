@@ -1,10 +1,10 @@
-//! The cluster that scenes are played on.
+//! The default cluster on which scenarios run.
 
 use sojourn_node::env::{Rng, StdRng};
 
 use crate::plan::{Latency, Level, RegionShape, Shape};
 
-/// How long replicas may take to be equal after a scene.
+/// The time limit for the replicas to converge after a scenario's faults end.
 pub(super) const CONVERGE_MS_MAX: u64 = 60_000;
 
 const REGIONS: [&str; 3] = ["eu", "us", "ap"];
@@ -12,12 +12,14 @@ const NODES_A_REGION: u16 = 3;
 const CLOCK_OFFSET_MS_MAX: u64 = 500;
 const HOUR_MS: u64 = 3_600_000;
 
-/// Three regions; the full level has fewer nodes, since each takes its time.
+/// Returns a three-region cluster with random clock offsets. At the full level, regions have two nodes
+/// instead of three, because whole nodes are slow to simulate.
 pub(super) fn shape(rng: &mut StdRng, level: Level) -> Shape {
     let nodes = match level {
         Level::Core => NODES_A_REGION,
         Level::Full => 2,
     };
+    // Each clock is within half of the limit from true time, so any two clocks are within the limit.
     let half = (CLOCK_OFFSET_MS_MAX / 2) as i64;
     Shape {
         regions: REGIONS.iter().map(|name| RegionShape { name: (*name).to_owned(), nodes }).collect(),

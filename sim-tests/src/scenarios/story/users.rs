@@ -1,25 +1,26 @@
-//! What users do while the scene is played.
+//! Adds sessions and a background workload to a scenario.
 
 use super::Story;
 use crate::plan::{Action, Consistency, Durability, Level, PlannedOperation, SessionId, Shows, Token};
 
-/// By when all sessions are created.
+/// The time by which a scenario's initial sessions are created.
 const CREATED_MS: u64 = 2_000;
-/// When other calls begin; creations have been answered by then.
+/// The start of the background workload. The initial sessions should exist by then.
 const WORK_FROM_MS: u64 = 4_000;
 const TIMEOUT_MS: u64 = 3_000;
 const GRACE_MS: u32 = 5_000;
 
 impl Story {
-    /// A new session, created early by a client of a region. Nobody else touches it.
+    /// Adds a session that a random client in `region` creates at the start of the run. The background
+    /// workload does not use this session.
     pub(in crate::scenarios) fn session_of(&mut self, region: u16) -> SessionId {
         let client = self.any_client_of(region);
         let at_ms = self.draw(0..CREATED_MS);
         self.session_created(client, at_ms)
     }
 
-    /// Users of every region go on with sessions of their own and of each other,
-    /// from the beginning of the scene to its end. A few log out.
+    /// Adds random requests from all regions on a shared set of sessions, throughout the chaos phase. A few
+    /// of the requests are logouts.
     pub(in crate::scenarios) fn users_work_throughout(&mut self) {
         let (sessions, calls) = match self.plan.level {
             Level::Core => (12, 150),
@@ -34,13 +35,13 @@ impl Story {
         }
     }
 
-    /// As [`Self::session_of`], in any region.
+    /// Like [`Self::create_session_in`], but in a random region.
     pub(in crate::scenarios) fn session_of_anyone(&mut self) -> SessionId {
         let region = self.any_region();
         self.session_of(region)
     }
 
-    /// A new session, created by a client at a time of the scene.
+    /// Adds a session that `client` creates at `at_ms`.
     pub(in crate::scenarios) fn session_created(&mut self, client: u16, at_ms: u64) -> SessionId {
         let session = SessionId(self.plan.shape.sessions);
         self.plan.shape.sessions += 1;

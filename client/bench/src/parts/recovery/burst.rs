@@ -1,4 +1,4 @@
-//! How long after a logout at one node all others of its region reject the session, while writes saturate them.
+//! Measures how long a logout takes to reach the other nodes of a region while writes saturate them.
 
 use std::time::Duration;
 
@@ -36,6 +36,7 @@ pub(super) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
         let (began, mut lags) = (host::now(), Vec::new());
         for id in ids.iter().take_while(|_| began.elapsed() < BURST) {
             tokio::time::sleep(PACE).await;
+            // Rotate the list, so that each node takes its turn at receiving the logout.
             nodes.rotate_left(1);
             lags.push(lag(&nodes, id).await?);
         }
@@ -56,7 +57,8 @@ pub(super) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     region.bed.stop().await
 }
 
-/// Revokes a session at the first node. The lag lasts from the acknowledgment until all others have rejected a read.
+/// Revokes a session on the first node, and returns the time from the acknowledgment until every other node
+/// rejects a read.
 async fn lag(nodes: &[Node], id: &SessionId) -> Result<Duration, CliError> {
     let failed = |status: tonic::Status| CliError::Failed(format!("a request failed: {}", status.message()));
     let (namespace, session_id) = (NAMESPACE.to_owned(), id.reveal().to_owned());

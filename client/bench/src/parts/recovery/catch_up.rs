@@ -1,4 +1,4 @@
-//! A node misses a write burst that its peer's log still holds.
+//! Measures the cost of catching up on a missed write burst that is still in a peer's replication log.
 
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ pub(super) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), Cli
     region.converge().await?;
     let read_bytes = region.counted(peer, proc::read_bytes).await? - read_before;
     let peer_cpu = region.counted(peer, proc::cpu_us).await? - cpu_written;
+    // The restarted node is a new process, so its CPU time covers only startup and catch-up.
     let own_cpu = region.counted(region.last_node()?, proc::cpu_us).await?;
 
     report.figure("catch-up: missed writes", writes as f64, "", "");

@@ -1,4 +1,4 @@
-//! What a login costs once its user has thousands of live sessions.
+//! Measures the CPU cost of a login for a user who already has thousands of active sessions.
 
 use std::ops::Range;
 
@@ -15,13 +15,14 @@ use crate::sessions::NAMESPACE;
 pub(super) async fn run(args: &BenchArgs, report: &mut Report) -> Result<(), CliError> {
     let region = Region::start(args, 1, 0, EngineSection::default()).await?;
     let first_us = cpu_us(&region, 0..5_000, |number| format!("user-{number}")).await?;
+    // This run only builds up the user's sessions, so its result is ignored.
     cpu_us(&region, 0..1_500, |_| "monitor".into()).await?;
     let later_us = cpu_us(&region, 1_500..2_500, |_| "monitor".into()).await?;
     report.figure("CPU of a user's 2,000th login / of a first one", later_us / first_us, "", "");
     region.bed.stop().await
 }
 
-/// The mean of logins that are made one after the other.
+/// Performs sequential logins and returns the mean server CPU time per login, in microseconds.
 async fn cpu_us(region: &Region, logins: Range<u32>, user: fn(u32) -> String) -> Result<f64, CliError> {
     let node = region.last_node()?;
     let before = region.counted(node, proc::cpu_us).await?;

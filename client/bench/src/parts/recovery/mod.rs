@@ -1,4 +1,5 @@
-//! What it costs to come back: after an absence, after many restarts, and during a write burst.
+//! Recovery benchmarks: catch-up and repair after downtime, repeated restarts, repeated logins, and logouts
+//! during a write burst.
 
 mod burst;
 mod catch_up;

@@ -1,4 +1,5 @@
-//! One region with sessions, whose last node can be taken away.
+//! The fixture for the recovery benchmarks: a single-region cluster with sessions, whose last node can be
+//! stopped and restarted.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::parts::idle::needs_proc;
 use crate::sessions::{self, Content, Users};
 use crate::targets::{Calls, Library};
 
-/// Enough to saturate the nodes.
+/// The number of concurrent workers in a write burst, which is enough to saturate the nodes.
 const CALLERS: u32 = 640;
 const CONVERGE_MAX: Duration = Duration::from_secs(600);
 
@@ -51,7 +52,7 @@ impl Region {
         self.bed.processes()?.stop_node(&self.last_node()?.name).await
     }
 
-    /// Returns once the node is ready, and so has caught up.
+    /// Restarts the last node and waits until it is ready, which means that it has caught up.
     pub(super) async fn restart_last(&self) -> Result<(), CliError> {
         let (processes, name) = (self.bed.processes()?, &self.last_node()?.name);
         processes.restart(name).await?;
@@ -63,7 +64,7 @@ impl Region {
         is_equal.then_some(()).ok_or_else(|| CliError::Failed("the replicas did not converge".into()))
     }
 
-    /// What the system counts for one node.
+    /// Calls `read_stat` with the process ID of `node`, and fails if the statistic is unavailable.
     pub(super) async fn counted(
         &self,
         node: &NodeEntry,
@@ -75,7 +76,7 @@ impl Region {
         counted.map(|counted| counted as f64).ok_or_else(needs_proc)
     }
 
-    /// Writes as fast as the nodes allow.
+    /// Writes to random sessions as fast as the nodes allow, for the given duration.
     pub(super) async fn burst(&self, args: &BenchArgs, lasts: Duration) -> Result<Measured, CliError> {
         let keys = Arc::new(Zipf::new(self.ids.len(), 0.0));
         let load = Load {

@@ -1,4 +1,5 @@
-//! A node misses changes of a few sessions, and its peer's log no longer holds them.
+//! Measures the repair traffic when a node has missed writes that are no longer in its peer's replication
+//! log.
 
 use futures::{StreamExt, TryStreamExt, stream};
 use sojourn_toolkit::cluster::EngineSection;
@@ -23,11 +24,12 @@ pub(super) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Repo
     let content_bytes = u64::from(args.fields) * u64::from(args.value_bytes);
     for differences in DIFFERENCES.into_iter().filter(|differences| *differences <= sessions) {
         progress.step(format!("repair: {differences} differences"));
-        // The last node's counter starts over with its process.
+        // A restart resets the last node's traffic counter, so restart it before reading the starting value.
         region.restart_last().await?;
         let before = sent_bytes(&region.bed, "repair").await?;
         region.stop_last().await?;
-        // The same sessions are written until their first changes have left the log.
+        // Overwrite the same sessions until their first changes are trimmed from the log. This forces a
+        // repair instead of a catch-up.
         let writes =
             if differences == 0 { 0 } else { differences + (2 * LOG_BYTES / content_bytes) as usize };
         let write = |id| region.client.update(NAMESPACE, id, region.content.whole()).into_future();

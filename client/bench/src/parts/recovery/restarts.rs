@@ -1,4 +1,4 @@
-//! What many restarts of one node leave behind.
+//! Measures whether many restarts of one node increase causal token size, gossip traffic or idle CPU usage.
 
 use sojourn_client::SessionId;
 use sojourn_proto::session::v1::session_service_client::SessionServiceClient;
@@ -14,7 +14,8 @@ use crate::report::Report;
 use crate::sessions::NAMESPACE;
 use crate::tls;
 
-/// Each start of the node writes all of them, and so enters the version vectors of their partitions.
+/// The number of sessions. The node writes all of them after each restart, which adds its new origin to their
+/// partitions' version vectors.
 const SESSIONS: usize = 200;
 
 pub(super) async fn run(args: &BenchArgs, progress: &Progress, report: &mut Report) -> Result<(), CliError> {
@@ -45,12 +46,14 @@ async fn restart(region: &Region) -> Result<(), CliError> {
     write_at_last(region).await.map(drop)
 }
 
+/// Returns the mean causal token size in bytes, the gossip traffic in bytes per second, and the idle CPU
+/// percentage.
 async fn measure(region: &Region) -> Result<[f64; 3], CliError> {
     let idle = Idle::measure(&region.bed).await?;
     Ok([write_at_last(region).await?, idle.gossip_bytes_per_s, idle.cpu_percent])
 }
 
-/// Writes each session at the last node, and returns the mean size of the causal tokens.
+/// Writes to every session through the last node, and returns the mean size of the causal tokens in bytes.
 async fn write_at_last(region: &Region) -> Result<f64, CliError> {
     let node =
         SessionServiceClient::new(tls::channel(region.bed.state(), &region.last_node()?.address).await?);

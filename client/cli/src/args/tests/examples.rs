@@ -1,4 +1,4 @@
-//! The examples that the help and the documentation show.
+//! Checks that the example commands in the help and the documentation parse.
 
 use clap::{ArgMatches, Command, CommandFactory};
 
@@ -36,8 +36,8 @@ fn check(command: &Command, path: &[&str], checked: &mut Vec<String>) {
     checked.push(name);
 }
 
-/// The command in a line of the help, without what is before and after it in a shell, and
-/// without the remark beside it.
+/// Extracts the `sojourn` command from a line of help text. Strips shell pipes, redirections and any trailing
+/// explanation.
 fn example(line: &str) -> Option<&str> {
     let line = line.strip_prefix("  ").filter(|line| !line.starts_with(' '))?;
     let line = line.rsplit_once("| sojourn ").map_or(line, |(before, _)| &line[before.len() + 2..]);
@@ -45,7 +45,7 @@ fn example(line: &str) -> Option<&str> {
     Some(&line[..ends.min().unwrap_or(line.len())]).filter(|line| line.starts_with("sojourn "))
 }
 
-/// As a shell hands them over; the examples have no blanks within quotes.
+/// Splits an example into arguments as a shell would. Assumes that quoted text contains no spaces.
 fn words(example: &str) -> impl Iterator<Item = String> {
     example.split_whitespace().map(|word| word.replace('\'', ""))
 }

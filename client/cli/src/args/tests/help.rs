@@ -1,4 +1,4 @@
-//! The layout of the help.
+//! Tests for the layout of the `--help` output.
 
 use std::collections::BTreeSet;
 

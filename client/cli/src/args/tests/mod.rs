@@ -133,7 +133,7 @@ fn bench_takes_parts_and_refuses_a_mix_of_nothing() {
     assert!(parse(&["--only", "everything"]).is_err());
 }
 
-/// Every command that does something, by its path.
+/// Collects every command that has no subcommands, along with its path, such as "session set".
 fn leaves(command: &clap::Command, path: &str, found: &mut Vec<(String, clap::Command)>) {
     for below in command.get_subcommands().filter(|below| below.get_name() != "help") {
         leaves(below, &format!("{path} {}", below.get_name()), found);

@@ -69,7 +69,8 @@ fn section(text: &mut String, command: &Command, parent: &Command, path: &str) {
     }
 }
 
-/// The usage line shows whether a positional argument is optional, so the table only names it.
+/// Formats an argument's name for the table. Strips the brackets of a positional argument, because the usage
+/// line already shows whether it is optional.
 fn name(arg: &Arg) -> String {
     let name = arg.to_string();
     if arg.is_positional() { name.replace(['<', '>', '[', ']'], "") } else { name }

@@ -1,4 +1,4 @@
-//! A TCP proxy whose two directions are links.
+//! A TCP proxy that sends each direction of a connection through an emulated link.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,13 +14,13 @@ use super::link::{Link, LinkMode};
 use super::shape::Lane;
 use crate::host;
 
-/// Bytes read at once.
+/// The maximum number of bytes read from a socket at a time.
 const CHUNK_BYTES: usize = 16 * 1024;
-/// Chunks under way in one direction of a connection; a sender beyond that
-/// waits, as with a full TCP window. 256 × 16 KiB carry 800 mbit at 40 ms.
+/// The maximum number of chunks in flight in one direction of a connection. Beyond that the sender waits, as
+/// with a full TCP window. 256 chunks of 16 KiB sustain 800 Mbit/s at 40 ms latency.
 const CHUNKS_MAX: usize = 256;
 
-/// A listening proxy; it ends when dropped.
+/// A running TCP proxy. Dropping it closes the listener and all its connections.
 #[derive(Debug)]
 pub(crate) struct Proxy {
     address: SocketAddr,
@@ -28,8 +28,8 @@ pub(crate) struct Proxy {
 }
 
 impl Proxy {
-    /// Listens at a free local port and forwards each connection to `target`:
-    /// what the caller sends goes over `there`, what comes back over `back`.
+    /// Listens on a free local port and forwards each connection to `target`. Data sent to the target uses
+    /// the `outbound` link, and data from the target uses `inbound`.
     pub(crate) async fn start(target: String, there: Arc<Link>, back: Arc<Link>) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?;
@@ -37,7 +37,7 @@ impl Proxy {
         Ok(Self { address, accept })
     }
 
-    /// Where it listens.
+    /// Returns the address on which the proxy listens.
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
     }
@@ -62,8 +62,7 @@ async fn accept(listener: TcpListener, target: String, there: Arc<Link>, back: A
 }
 
 async fn connection(caller: TcpStream, target: String, there: Arc<Link>, back: Arc<Link>) {
-    // Breaking is sending a reset, so nothing may linger; a shut connection
-    // has been delivered before it is dropped.
+    // With a linger time of zero, dropping the socket sends a TCP reset instead of closing it gracefully.
     if there.mode() == LinkMode::Reset || back.mode() == LinkMode::Reset {
         let _ = caller.set_zero_linger();
         return;
@@ -84,7 +83,7 @@ async fn connection(caller: TcpStream, target: String, there: Arc<Link>, back: A
     }
 }
 
-/// Carries bytes in one direction until the sender closes it.
+/// Forwards data through `link` in one direction until the sender closes the connection.
 async fn pump(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + Unpin), link: &Link) {
     let (sender, receiver) = mpsc::channel(CHUNKS_MAX);
     tokio::join!(fill(from, sender, link), drain(receiver, to, link));

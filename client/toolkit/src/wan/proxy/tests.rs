@@ -7,7 +7,7 @@ fn link(delay_ms: u64) -> Arc<Link> {
     Arc::new(Link::new(Shape { delay: Duration::from_millis(delay_ms), ..Shape::default() }))
 }
 
-/// A pump over in-memory pipes: its entry and its exit.
+/// Forwards data through `link` between two in-memory pipes, and returns the ends for writing and reading.
 fn pumped(link: Arc<Link>) -> (tokio::io::DuplexStream, tokio::io::DuplexStream) {
     let (entry, mut from) = tokio::io::duplex(1 << 16);
     let (mut to, exit) = tokio::io::duplex(1 << 16);

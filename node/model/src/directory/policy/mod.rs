@@ -1,8 +1,10 @@
-//! PURE. What a namespace demands of its sessions.
+//! Namespace policies: the timeouts, limits and default consistency levels of a namespace's sessions.
 //!
-//! Each setting is an attribute of one record, so settings that are changed in two
-//! regions at once are both kept. A session keeps the time-outs of its birth; a
-//! policy that tightens at once also ends those that live by longer ones.
+//! Each setting is a separate attribute of the policy record, so concurrent changes to different settings are
+//! all kept. A session normally keeps the timeouts that it was created with. If `tighten_at_once` is set,
+//! shorter timeouts also apply to existing sessions.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::sync::Arc;
 
@@ -11,61 +13,63 @@ use crate::session::{Body, Dot, Key, Name, Register, Session, SessionLimits, Val
 
 const KIND: &str = "policy";
 
-/// What is done with a login beyond the most sessions of a principal.
+/// The action to take when a login would exceed a principal's session limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnSessionsMax {
-    /// The oldest session ends.
+    /// End the principal's oldest session.
     #[default]
     EndOldest,
-    /// The login is refused.
+    /// Reject the login.
     Refuse,
 }
 
-/// A namespace's settings; what is not set follows the node's configuration.
+/// A namespace's settings. A setting that is `None` falls back to the node's configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Policy {
-    /// How often it was changed.
+    /// The number of times that the policy's settings have been written.
     pub version: u64,
-    /// Sessions that were made before this time are over, in milliseconds since the Unix epoch.
-    /// No setting: only [`Self::end_sessions`] changes it.
+    /// The time of the last namespace logout, in milliseconds since the Unix epoch. Sessions created before
+    /// it are invalid.
+    ///
+    /// This is not a setting: only [`Self::end_sessions`] changes it.
     pub ended_before_ms: u64,
-    /// The idle time-out, and the most a caller may ask for, in milliseconds.
+    /// The default and maximum idle timeout, in milliseconds.
     pub idle_timeout_ms: Option<u64>,
-    /// The absolute time-out, and the most a caller may ask for, in milliseconds.
+    /// The default and maximum absolute timeout, in milliseconds.
     pub absolute_timeout_ms: Option<u64>,
-    /// Attributes of a session.
+    /// The maximum number of attributes per session.
     pub attributes_max: Option<u64>,
-    /// An attribute's value, in bytes.
+    /// The maximum size of an attribute value, in bytes.
     pub value_bytes_max: Option<u64>,
-    /// A session as encoded, in bytes.
+    /// The maximum size of an encoded session, in bytes.
     pub session_bytes_max: Option<u64>,
-    /// Sessions of a principal; 0: no limit.
+    /// The maximum number of sessions per principal. 0 means unlimited.
     pub sessions_max: Option<u64>,
-    /// What is done beyond that: 0 end the oldest, 1 refuse.
+    /// The action when a login exceeds `sessions_max`: 0 ends the oldest session, and 1 rejects the login.
     pub on_sessions_max: Option<u64>,
-    /// Whether ids minted elsewhere are taken: 0 no, 1 yes.
+    /// Whether applications may supply their own session IDs: 0 for no, 1 for yes.
     pub adopted_ids_allowed: Option<u64>,
-    /// Whether time-outs hold for sessions born before: 0 no, 1 yes.
+    /// Whether the policy's timeouts also apply to existing sessions: 0 for no, 1 for yes.
     pub tighten_at_once: Option<u64>,
-    /// The level of writes that ask for none, by its number in the interface.
+    /// The default consistency level of writes, as the number of its gRPC enum value.
     pub write_consistency: Option<u64>,
-    /// The level of reads that ask for none, by its number in the interface.
+    /// The default consistency level of reads, as the number of its gRPC enum value.
     pub read_consistency: Option<u64>,
-    /// The durability of writes that ask for none, by its number in the interface.
+    /// The default durability of writes, as the number of its gRPC enum value.
     pub durability: Option<u64>,
 }
 
-/// A setting that a policy may not have.
+/// The error for a policy setting that is out of range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field} is {actual}; it must be from {min} to {max}")]
 pub struct PolicyError {
-    /// Which.
+    /// The name of the setting.
     pub field: &'static str,
-    /// Its value.
+    /// The rejected value.
     pub actual: u64,
-    /// The least that is allowed.
+    /// The lowest allowed value.
     pub min: u64,
-    /// The most that is allowed.
+    /// The highest allowed value.
     pub max: u64,
 }
 
@@ -75,12 +79,12 @@ macro_rules! settings {
             /// The names of all settings.
             pub const SETTINGS: &[&str] = &[$(stringify!($field)),*];
 
-            /// The settings that are set, by name.
+            /// Returns the name and value of each setting that has a value.
             pub fn settings(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
                 [$((stringify!($field), self.$field)),*].into_iter().filter_map(|(name, set)| Some((name, set?)))
             }
 
-            /// Sets one; false if there is no such setting.
+            /// Sets or clears the setting called `name`. Returns `false` if there is no such setting.
             pub fn set(&mut self, name: &str, value: Option<u64>) -> bool {
                 match name {
                     $(stringify!($field) => self.$field = value,)*
@@ -102,16 +106,16 @@ const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 
 impl Policy {
-    /// Names of presets: the assurance levels of NIST SP 800-63B-4, section 2.
+    /// The names of the presets, which follow the assurance levels of NIST SP 800-63B-4, section 2.
     pub const PRESETS: &[&str] = &["aal1", "aal2", "aal3"];
 
-    /// The record of a namespace's policy.
+    /// Derives the key of the record that stores a namespace's policy.
     #[must_use]
     pub fn key(secret: &[u8; 32], namespace: &str) -> Key {
         Key::global(secret, KIND, &[namespace])
     }
 
-    /// The time-outs of an assurance level; none if there is no such preset.
+    /// Returns a policy with the timeouts of the named preset, or `None` if there is no such preset.
     #[must_use]
     pub fn preset(name: &str) -> Option<Self> {
         let (absolute_ms, idle_ms) = match name {
@@ -127,7 +131,7 @@ impl Policy {
         })
     }
 
-    /// What a record says.
+    /// Reads a policy from its record.
     #[must_use]
     pub fn of(record: &Session) -> Self {
         let mut policy = Self::default();
@@ -141,7 +145,8 @@ impl Policy {
         policy
     }
 
-    /// The changes that make a record say this: what is not set is removed.
+    /// Returns the changes that store this policy in its record. They remove all unset settings, and
+    /// increment the version.
     #[must_use]
     pub fn changes(&self) -> Changes {
         let set: Vec<(Name, Value)> =
@@ -156,22 +161,23 @@ impl Policy {
         }
     }
 
-    /// The changes that end all sessions of the namespace that were made before a time.
+    /// Returns the changes for a namespace logout, which ends all sessions created before `before_ms`.
     #[must_use]
     pub fn end_sessions(before_ms: u64) -> Changes {
         Changes { set_attributes: vec![(ENDED_BEFORE_MS.into(), text(before_ms))], ..Changes::default() }
     }
 
-    /// When the write `dot` ended all sessions of the namespace, if it did.
+    /// Returns the time of the write `dot` in milliseconds since the Unix epoch, if that write was a
+    /// namespace logout.
     pub(super) fn ended_sessions_at_ms(body: &Body, dot: Dot) -> Option<u64> {
         let ended = body.attributes.get(ENDED_BEFORE_MS)?;
         ended.writes().iter().find(|write| write.dot == dot).map(|write| write.hlc >> 16)
     }
 
-    /// Checks each setting against the limits of the node.
+    /// Checks each setting against the node's limits.
     ///
     /// # Errors
-    /// [`PolicyError`] names the first that is out of range, and the range.
+    /// Returns a [`PolicyError`] for the first setting that is out of range.
     pub fn validate(&self, limits: &SessionLimits) -> Result<(), PolicyError> {
         for (field, actual) in self.settings() {
             let (min, max) = match field {
@@ -192,7 +198,7 @@ impl Policy {
         Ok(())
     }
 
-    /// The limits of a node, as far as this policy does not lower them.
+    /// Returns the node's limits with this policy applied. A policy can lower a limit, but never raise it.
     #[must_use]
     pub fn limits(&self, node: &SessionLimits) -> SessionLimits {
         let lower = |own: usize, set: Option<u64>| {
@@ -211,20 +217,22 @@ impl Policy {
         }
     }
 
-    /// The most sessions of a principal; 0: no limit.
+    /// Returns the maximum number of sessions per principal. 0 means unlimited.
     #[must_use]
     pub fn sessions_max(&self) -> usize {
         self.sessions_max.and_then(|max| usize::try_from(max).ok()).unwrap_or(0)
     }
 
-    /// What is done beyond [`Self::sessions_max`].
+    /// Returns the action to take when a login exceeds [`Self::sessions_max`].
     #[must_use]
     pub fn on_sessions_max(&self) -> OnSessionsMax {
         if self.on_sessions_max == Some(1) { OnSessionsMax::Refuse } else { OnSessionsMax::EndOldest }
     }
 
-    /// The end of a session that was born by other time-outs, if this policy tightens
-    /// at once: the latest time at which it may be served.
+    /// Returns when a session expires under this policy's timeouts, in milliseconds since the Unix epoch.
+    ///
+    /// Returns `None` if `tighten_at_once` is off or the policy sets no timeout. Only the session's own
+    /// timeouts apply in that case.
     #[must_use]
     pub fn tightened_ms(&self, created_ms: u64, last_seen_ms: u64) -> Option<u64> {
         if self.tighten_at_once != Some(1) {
@@ -234,7 +242,7 @@ impl Policy {
         ends.into_iter().filter_map(|(timeout_ms, from_ms)| Some(from_ms.saturating_add(timeout_ms?))).min()
     }
 
-    /// The command that makes the record of a policy, which does not end.
+    /// Returns the command that creates this policy's record, with the longest timeouts that `limits` allows.
     #[must_use]
     pub fn create(&self, namespace: Arc<str>, limits: &SessionLimits) -> Create {
         Create {
@@ -246,13 +254,13 @@ impl Policy {
     }
 }
 
-/// The attribute of [`Policy::ended_before_ms`].
+/// The name of the attribute that stores [`Policy::ended_before_ms`].
 const ENDED_BEFORE_MS: &str = "ended_before_ms";
 
-/// The counter of changes.
+/// The name of the counter that stores the policy's version.
 const VERSION: &str = "version";
 
-/// The highest [`Policy::sessions_max`].
+/// The highest allowed value of [`Policy::sessions_max`].
 const SESSIONS_MAX_CEILING: u64 = 1_000;
 
 fn text(value: u64) -> Value {

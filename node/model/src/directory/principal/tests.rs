@@ -7,7 +7,7 @@ use crate::step::testing::dot;
 
 const NOW_MS: u64 = 1_000_000;
 
-/// A principal's record at one node.
+/// One node's copy of a principal's record.
 #[derive(Clone, Default)]
 struct Replica {
     replica: u16,
@@ -145,7 +145,8 @@ fn after_a_cut_every_replica_names_the_same_victims() {
     assert_eq!(us.principal().ended(&key(1), &auths[0], 2, NOW_MS), by_max, "it does not come back");
 }
 
-/// Two regions that were cut off from each other: one more session than may be.
+/// Returns a replica that is one session over the limit after a network partition has healed, and the login
+/// of its oldest session.
 fn after_a_cut() -> (Replica, AuthBlock) {
     let (mut eu, mut us) = (Replica::new(1), Replica::new(2));
     let victim = eu.log_in(1, 1, 2);
@@ -217,7 +218,7 @@ proptest! {
         steps in prop::collection::vec((0_usize..3, 0_u8..6, 0_usize..3), 1..40),
     ) {
         let mut replicas: Vec<Replica> = (1..4).map(Replica::new).collect();
-        // What each replica has seen, as a plain history of logouts.
+        // The reference model: the set of logouts that each replica has seen.
         let mut seen: Vec<BTreeSet<u8>> = vec![BTreeSet::new(); 3];
         let mut logins: Vec<(u8, AuthBlock, BTreeSet<u8>)> = Vec::new();
         for (number, (at, what, from)) in steps.into_iter().enumerate() {

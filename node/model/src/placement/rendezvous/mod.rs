@@ -1,11 +1,11 @@
-//! Weighted rendezvous hashing, in integers only.
+//! Weighted rendezvous hashing in integer arithmetic.
 //!
-//! A node's score for a partition is `-weight / ln(u)` with `u` a hash of both,
-//! uniform in (0, 1); the highest scores hold the partition. Each score depends
-//! on one node alone, so a node that joins or leaves moves only what it takes or
-//! gives up. Every node of the cluster must compute the same layout, so the
-//! logarithm is a fixed-point one: no floating point, hence no difference
-//! between processors or libraries.
+//! A node's score for a partition is `-weight / ln(u)`, where `u` is a hash of the node and the partition,
+//! uniform in (0, 1). The nodes with the highest scores store the partition. Each score depends on only one
+//! node, so a node that joins or leaves moves only the partitions that it gains or loses.
+//!
+//! All nodes must compute the same layout. The logarithm therefore uses fixed-point arithmetic, because
+//! floating-point results can differ between processors and libraries.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
@@ -15,19 +15,19 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::{Layout, LayoutNode, RegionReplicas};
 use crate::session::ReplicaId;
 
-/// Part of the layout's definition: another seed is another layout.
+/// The seed of the placement hash. Changing it changes every layout.
 const SEED: u64 = 0x736f_6a6f_7572_6e01;
 
-/// Bits after the binary point of a logarithm.
+/// The number of fractional bits in a fixed-point logarithm.
 const FRACTION_BITS: u32 = 32;
 
 impl Layout {
-    /// Places `partition_count` partitions on the nodes of each region, and the
-    /// global one, which is the last, on all nodes.
+    /// Computes a layout with `partition_count` session partitions, followed by the global partition, which
+    /// is placed on all nodes.
     ///
-    /// Each partition gets `replicas_per_region` replicas in every region, or all
-    /// of the region's nodes if they are fewer, in distinct zones first. The order of `nodes` does not
-    /// matter; a weight of 0 counts as 1.
+    /// Each session partition gets `replicas_per_region` replicas in every region, in distinct zones where
+    /// possible. A region with fewer nodes uses all of them. The order of `nodes` does not matter, and a
+    /// weight of 0 counts as 1.
     #[must_use]
     pub fn compute(
         version: u64,
@@ -62,8 +62,8 @@ fn place(
             nodes.iter().map(|node| (Score::of(partition, node), &*node.zone)).collect();
         scored.sort_by_key(|(score, _)| Reverse(*score));
         scored.dedup_by_key(|(score, _)| score.replica);
-        // Zones take turns: the best node of each, then the second best of each. A node without a zone shares none, so
-        // without zones the order is that of the scores.
+        // Pick zones round-robin: first the best node of each zone, then the second best of each, and so on.
+        // A node without a zone counts as its own zone, so without zones the scores alone decide.
         let mut taken: BTreeMap<&str, usize> = BTreeMap::new();
         let with_turn = |(score, zone): (Score, _)| {
             if str::is_empty(zone) || crate::injected_bug!(ZonesAreIgnored) {
@@ -72,16 +72,19 @@ fn place(
             (*taken.entry(zone).and_modify(|turn| *turn += 1).or_default(), score.replica)
         };
         let mut turns: Vec<(usize, ReplicaId)> = scored.into_iter().map(with_turn).collect();
+        // The sort is stable, so nodes with the same turn stay in score order.
         turns.sort_by_key(|(turn, _)| *turn);
         turns.into_iter().take(replicas_max).map(|(_, replica)| replica).collect()
     };
     regions.iter().map(|(region, nodes)| ((*region).to_owned(), place_in(nodes))).collect()
 }
 
-/// `weight / distance`, kept as a fraction so that comparing it is exact.
+/// A node's rendezvous score for a partition. It is stored as the fraction `weight / distance`, so that
+/// comparisons are exact.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Score {
     weight: u64,
+    /// The negative logarithm of the hash of the node and the partition, in fixed point.
     distance: u64,
     replica: ReplicaId,
 }
@@ -98,6 +101,7 @@ impl Score {
 
 impl Ord for Score {
     fn cmp(&self, other: &Self) -> Ordering {
+        // Cross-multiply to compare the fractions without rounding.
         let own = u128::from(self.weight) * u128::from(other.distance);
         let others = u128::from(other.weight) * u128::from(self.distance);
         own.cmp(&others).then(self.replica.cmp(&other.replica))
@@ -110,15 +114,17 @@ impl PartialOrd for Score {
     }
 }
 
-/// `-log2(hash / 2^64)` in fixed point, at least 1.
+/// Returns `-log2(hash / 2^64)` in fixed point. The result is never 0.
 ///
-/// The fraction comes bit by bit from squaring the mantissa.
+/// Each squaring of the mantissa yields one fractional bit.
 fn minus_log2(hash: u64) -> u64 {
     let hash = hash.max(1);
     let zeros = hash.leading_zeros();
     let mut mantissa = u128::from(hash) << zeros;
     let mut fraction = 0u64;
     for _ in 0..FRACTION_BITS {
+        // The mantissa is in [1, 2), with 63 fractional bits. Squaring it doubles its logarithm, so the next
+        // bit is 1 exactly if the square reaches 2.
         mantissa = (mantissa * mantissa) >> 63;
         fraction <<= 1;
         if mantissa >> 64 != 0 {

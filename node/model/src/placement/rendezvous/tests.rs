@@ -32,7 +32,7 @@ fn the_logarithm_is_right() {
     }
 }
 
-/// Layouts are compared between versions of this program: this one must never change.
+/// Different releases must compute the same layout, so the expected result must never change.
 #[test]
 fn the_layout_is_pinned() {
     let layout = Layout::compute(1, 4, 2, &region_of(1..6, "eu"));

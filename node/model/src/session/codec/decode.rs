@@ -1,4 +1,4 @@
-//! Reads a session's content.
+//! Decodes a session's content.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::session::{
 
 const ORDER: DecodeError = DecodeError::Malformed("entries out of order");
 
-/// Reads content item by item; shared by the decoder and the view.
+/// Reads a record's content item by item. Both full decoding and `SessionView` use it.
 #[derive(Clone)]
 pub(crate) struct Decoder<'a> {
     pub(crate) reader: Reader<'a>,
@@ -43,6 +43,7 @@ pub(super) fn session(record: &Bytes, items_max: usize) -> Result<Session, Decod
 }
 
 impl<'a> Decoder<'a> {
+    /// Checks that the whole record was read, and that every origin in its table was used.
     pub(crate) fn finish(&self) -> Result<(), DecodeError> {
         self.origins.finish()?;
         self.reader.finish()
@@ -89,6 +90,7 @@ impl<'a> Decoder<'a> {
             return Ok(0);
         }
         let last_seen_ms = self.created_ms.wrapping_add(self.reader.varint()?);
+        // Zero is encoded by omitting the section, so an explicit zero is not canonical.
         if last_seen_ms == 0 {
             return Err(DecodeError::Malformed("last-seen time is zero"));
         }
@@ -148,7 +150,7 @@ impl<'a> Decoder<'a> {
                 items.push((Arc::from(name), self.register(Self::value)?));
             }
         }
-        // From sorted items the map is built in one pass.
+        // The items are sorted, so collecting them builds the map in one pass.
         body.attributes = items.into_iter().collect();
         Ok(())
     }
@@ -161,13 +163,16 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// A changed idle time-out, from where the login stands.
+    /// Returns the register of the changed idle timeout, without advancing. The decoder must be at the start
+    /// of the login section.
     pub(crate) fn idle_timeout_ms(&mut self, sections: u8) -> Result<Register<u64>, DecodeError> {
         Ok(self.ahead_at_idle_timeout(sections, |it| it.register(Self::duration_ms))?.unwrap_or_default())
     }
 
-    /// Looks ahead, from where the login stands, for a changed idle time-out: it is the first of
-    /// the attributes, so only the login is passed over.
+    /// Calls `read` on the changed idle timeout if the record has one, and then restores the position.
+    ///
+    /// The decoder must be at the start of the login section. The idle timeout is the first attribute, so
+    /// only the login has to be skipped.
     #[inline(always)]
     pub(crate) fn ahead_at_idle_timeout<T>(
         &mut self,
@@ -196,7 +201,7 @@ impl<'a> Decoder<'a> {
         while let Some(name) = names.next(&mut self.reader)? {
             items.push((Arc::from(name), read(self)?));
         }
-        // From sorted items the map is built in one pass.
+        // The items are sorted, so collecting them builds the map in one pass.
         Ok(items.into_iter().collect())
     }
 
@@ -217,7 +222,8 @@ impl<'a> Decoder<'a> {
         Register::from_writes(writes).ok_or(ORDER)
     }
 
-    /// The dot of a write, and its flags: bit 1 if it had seen others, bit 0 if another write follows.
+    /// Reads the dot and flags of a register write. Bit 1 of the flags means that a causal context follows,
+    /// and bit 0 means that another write follows.
     #[inline(always)]
     pub(crate) fn write_dot(&mut self) -> Result<(Dot, u64), DecodeError> {
         self.reader.item()?;
@@ -275,6 +281,7 @@ impl<'a> Decoder<'a> {
     }
 
     pub(crate) fn auth_view(&mut self) -> Result<Option<AuthView<'a>>, DecodeError> {
+        // The level is stored plus one, so that 0 can mean a removed login.
         let Some(level) = self.reader.varint()?.checked_sub(1) else { return Ok(None) };
         let level = u32::try_from(level)
             .map_err(|_| DecodeError::Malformed("authentication level exceeds 32 bits"))?;
@@ -358,6 +365,8 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
+    /// Reads the additions of one set member. Calls `visit` with each addition's dot, and with `true` unless
+    /// the addition was removed.
     pub(crate) fn additions(&mut self, mut found: impl FnMut(Dot, bool)) -> Result<(), DecodeError> {
         let mut last = None;
         for _ in 0..self.reader.varint()? {
@@ -371,7 +380,7 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    /// Reads a write up to its value: its stamp, and whether another write follows.
+    /// Reads a register write up to its value. Returns its timestamp, and whether another write follows.
     #[inline(always)]
     pub(crate) fn write_stamp(&mut self) -> Result<(Stamp, bool), DecodeError> {
         let (dot, flags) = self.write_dot()?;
@@ -381,7 +390,7 @@ impl<'a> Decoder<'a> {
         Ok((Stamp { hlc: self.reader.hlc(self.created_ms)?, origin: dot.origin }, flags & 1 == 1))
     }
 
-    /// Passes over a write up to its value, and gives its flags as [`Self::write_dot`] does.
+    /// Skips a register write up to its value, and returns the same flags as [`Self::read_dot_and_flags`].
     #[inline(always)]
     fn skip_to_value(&mut self) -> Result<u8, DecodeError> {
         let flags = self.reader.skip_varint()?;
@@ -396,7 +405,7 @@ impl<'a> Decoder<'a> {
         Ok(flags)
     }
 
-    /// Passes over an attribute.
+    /// Skips all writes of one attribute.
     #[inline(always)]
     pub(crate) fn skip_attribute(&mut self) -> Result<(), DecodeError> {
         loop {
@@ -408,7 +417,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Passes over a set; says how many members it has.
+    /// Skips a set, and returns its number of members, including removed ones.
     pub(crate) fn skip_members(&mut self) -> Result<usize, DecodeError> {
         let members = self.reader.usize()?;
         for _ in 0..members {
@@ -419,12 +428,14 @@ impl<'a> Decoder<'a> {
         Ok(members)
     }
 
-    /// Passes over the register of the login.
+    /// Skips all writes of the login register.
     pub(crate) fn skip_auth(&mut self) -> Result<(), DecodeError> {
         loop {
             let flags = self.skip_to_value()?;
-            // The level, or 0 for no login.
+            // The level is stored plus one, so 0 means a removed login, which has no other fields.
             if self.reader.varint()? != 0 {
+                // Skip the principal, the authentication time, the methods and roles, the CSRF secret and the
+                // revocation vector.
                 self.reader.slice()?;
                 self.reader.varint()?;
                 for _ in 0..2 {
@@ -441,12 +452,11 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    /// Passes over a vector.
     fn skip_vector(&mut self) -> Result<(), DecodeError> {
         self.each_dot(|_| {})
     }
 
-    /// Tells the entries of a vector.
+    /// Reads a version vector, and calls `visit` for each of its entries.
     pub(super) fn each_dot(&mut self, mut found: impl FnMut(Dot)) -> Result<(), DecodeError> {
         for _ in 0..self.reader.varint()? {
             self.reader.item()?;
@@ -457,12 +467,13 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// Whether two names are the same. They are short, and most differ: to call `memcmp` would take longer.
+/// Returns whether an encoded name equals `name`. Names are short and usually differ, so an inline loop is
+/// faster than calling `memcmp`.
 pub(crate) fn is_name(held: &[u8], name: &str) -> bool {
     held.len() == name.len() && held.iter().rev().eq(name.as_bytes().iter().rev())
 }
 
-/// Reads a chain of names, strictly ascending.
+/// Reads the entry names of one section, and checks that they are strictly ascending.
 #[derive(Debug, Default)]
 pub(crate) struct Names<'a> {
     last: Option<&'a str>,

@@ -1,4 +1,4 @@
-//! Writes a session's content.
+//! Encodes a session's content.
 
 use bytes::Bytes;
 
@@ -11,7 +11,7 @@ use crate::session::{
     Value, ValueKind, VersionVector,
 };
 
-/// Writes content item by item, whole or as an excerpt.
+/// Writes a record's content item by item, for a whole session or for only its changed entries.
 pub(super) struct Encoder {
     pub(super) out: Writer,
     pub(super) origins: Origins,
@@ -56,6 +56,7 @@ impl Encoder {
         self.register(&body.ids, Self::rotation);
         self.replays(&body.replays);
         self.register(&body.auth, Self::auth);
+        // The idle timeout is stored as the attribute with the empty name, which sorts before all others.
         if !body.idle_timeout_ms.is_empty() {
             self.out.name(IDLE_TIMEOUT, !attributes.is_empty());
             self.register(&body.idle_timeout_ms, Self::duration_ms);
@@ -86,7 +87,8 @@ impl Encoder {
         }
     }
 
-    /// A write up to its value.
+    /// Writes everything that precedes the value of a register write: its dot, flags, causal context and
+    /// timestamp.
     pub(super) fn write_head(
         &mut self,
         dot: Dot,
@@ -138,7 +140,7 @@ impl Encoder {
     }
 
     fn rotation(&mut self, rotation: Option<&Rotation>) {
-        // An id is replaced and never removed: the decoder refuses what says otherwise.
+        // An ID can be replaced but never removed, so the decoder rejects a 0 here.
         let Some(rotation) = rotation else { return self.out.varint(0) };
         self.out.varint(1);
         self.out.raw(&rotation.secret.0);
@@ -168,8 +170,10 @@ impl Encoder {
 
     fn auth(&mut self, auth: Option<&AuthBlock>) {
         let Some(auth) = auth else { return self.out.varint(0) };
+        // Add one, so that 0 can mean a removed login.
         self.out.varint(u64::from(auth.level) + 1);
         self.out.bytes(auth.principal.as_bytes());
+        // The authentication can precede the session's creation, so the offset is signed.
         self.out.varint(zigzag(auth.auth_time_ms.wrapping_sub(self.created_ms)));
         for list in [&auth.methods, &auth.roles] {
             self.out.varint(list.len() as u64);
@@ -202,7 +206,7 @@ impl Encoder {
         let (additions, in_force) = presence.clocks();
         self.out.varint(additions.dots.len() as u64);
         for (&origin, &seq) in &additions.dots {
-            // Of one origin only the last addition can be in force.
+            // Only the latest addition from each origin can still be active, so one bit per origin is enough.
             let present = u64::from(in_force.get(&origin) == seq);
             self.out.varint(self.origins.index(origin) << 1 | present);
             self.out.varint(seq);
@@ -214,7 +218,7 @@ fn dots(vector: &VersionVector) -> impl ExactSizeIterator<Item = Dot> {
     vector.dots.iter().map(|(&origin, &seq)| Dot { origin, seq })
 }
 
-/// Small distances in either direction become small numbers.
+/// Applies zigzag encoding, which maps small positive and negative offsets to small unsigned numbers.
 #[allow(clippy::cast_possible_wrap, clippy::cast_sign_loss)]
 fn zigzag(number: u64) -> u64 {
     let signed = number as i64;

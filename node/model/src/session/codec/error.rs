@@ -1,30 +1,30 @@
-//! Why bytes are not a session.
+//! Errors from decoding a session record.
 
-/// Bytes that cannot be decoded. It never repeats any of them.
+/// An error from decoding a session record. It never includes session data, so it is safe to log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// They end too early.
+    /// The record ends unexpectedly.
     #[error("session record is truncated")]
     Truncated,
-    /// They are more than this node accepts.
+    /// The record exceeds one of this node's decode limits.
     #[error("session record has {actual} {what}, but the limit is {limit}")]
     TooLarge {
-        /// What is counted.
+        /// The quantity that exceeds its limit, such as "bytes" or "items".
         what: &'static str,
-        /// The limit.
+        /// The highest allowed count.
         limit: usize,
-        /// How many there are, at least.
+        /// A lower bound on the record's actual count.
         actual: usize,
     },
-    /// They were written by another version.
+    /// The record has an encoding version that this node does not support.
     #[error("session record has version {found}, but this node supports version {expected}")]
     Version {
-        /// The version found.
+        /// The record's encoding version.
         found: u8,
-        /// The version that is understood.
+        /// The newest version that this node supports.
         expected: u8,
     },
-    /// They break a rule of the format. Bytes that another encoding of the same state would have, too.
+    /// The record violates the format, or is not the canonical encoding of its state.
     #[error("session record is malformed: {0}")]
     Malformed(&'static str),
 }

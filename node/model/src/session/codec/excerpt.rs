@@ -1,16 +1,19 @@
 //! Changes a record without decoding all of it.
 //!
-//! An excerpt is a session that has only those attributes, counters and sets that a change is about. `step` and
-//! `merge` take it like any other session, so they stay the only definition of what a change does. Then the changed
-//! entries take the place of the old ones, and all other bytes of the record are copied.
+//! An *excerpt* is a session that contains only the attributes, counters and sets that a change affects.
+//! `step` and `merge` treat it like any other session, so they remain the only definition of what a change
+//! does. The changed entries then replace the old ones, and all other bytes of the record are copied.
 //!
-//! The result is byte for byte what decoding, changing and encoding the whole session gives. That is so because the
-//! record's table of origins stays as it is:
+//! The result is byte-for-byte identical to decoding, changing and encoding the whole session, because the
+//! record's origin table does not change:
 //!
-//! - It gains no origin. An excerpt is made only if the table has every origin that the change names.
-//! - It loses none. An attribute, a counter or a set that has changed names every origin that it named before.
+//! - No origin is added. An excerpt is used only if the table already has every origin that the change refers
+//!   to.
+//! - No origin is removed. A changed attribute, counter or set still refers to every origin that it referred
+//!   to before.
 //!
-//! Ids, logins, replays and a changed idle time-out may drop an origin, so they are changed in the whole session alone.
+//! Changes to rotations, logins, replays and the idle timeout can remove an origin, so they always use the
+//! whole session.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,18 +29,19 @@ use super::write::Writer;
 use super::{DecodeError, DecodeLimits, Section, head};
 use crate::session::{Birth, Body, Members, Name, Origin, Register, Root, Session, SessionView, Value};
 
-/// The entries that a change is about: names ascending, each once, none empty.
+/// The entries to include in an excerpt. Each list of names is sorted, and has no duplicates or empty names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Parts<'n> {
     pub attributes: Vec<&'n str>,
     pub counters: Vec<&'n str>,
     pub sets: Vec<&'n str>,
-    /// If `sets` names one set, the members that the change is about, ascending. None: all members.
+    /// The members to include, in sorted order, if `sets` names exactly one set. `None` selects all members.
     pub members: Option<Vec<&'n [u8]>>,
 }
 
 impl<'n> Parts<'n> {
-    /// What a fragment is about; none if it changes more than an excerpt has.
+    /// Selects the entries that a fragment changes. Returns `None` if the fragment also changes data that an
+    /// excerpt cannot hold.
     pub fn of(fragment: &'n Session) -> Option<Self> {
         let Body { attributes, counters, sets, .. } = entries_alone(fragment)?;
         let only_set = sets.values().next().filter(|_| sets.len() == 1);
@@ -46,9 +50,10 @@ impl<'n> Parts<'n> {
     }
 }
 
-/// The content of a fragment that changes nothing but entries and the last use.
+/// Returns a fragment's body if it changes only attributes, counters, sets and the last touch time.
 pub(super) fn entries_alone(fragment: &Session) -> Option<&Body> {
     let body = fragment.body().filter(|_| !fragment.complete)?;
+    // The pattern lists every field, so that a new field of `Body` causes a compile error here.
     let Body {
         last_seen_ms: _,
         attributes: _,
@@ -72,59 +77,63 @@ fn names<T>(entries: &BTreeMap<Name, T>) -> Vec<&str> {
     entries.keys().map(|name| &**name).collect()
 }
 
-/// How much of a session an excerpt leaves out, for the limits on sessions.
+/// Counts of the entries that an excerpt omits, which are needed to enforce the session limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Unread {
-    /// Attributes, removed ones included.
+    /// The number of omitted attributes, including removed ones.
     pub attributes: usize,
-    /// Counters.
+    /// The number of omitted counters.
     pub counters: usize,
-    /// Sets.
+    /// The number of omitted sets.
     pub sets: usize,
-    /// Members of the largest of these sets.
+    /// The number of members in the largest omitted set.
     pub set_members: usize,
-    /// Members of the set that the excerpt has in part. Then it has no other set.
+    /// The number of omitted members of a partially decoded set. If there is such a set, it is the excerpt's
+    /// only set.
     pub members_of_partial_set: usize,
 }
 
-/// The record that an excerpt was taken from.
+/// The record that an excerpt was decoded from, with the offsets needed to write the changed entries back.
 pub struct Source<'n> {
     record: Bytes,
     birth: Birth,
     origins: Origins,
-    /// Where the content begins.
+    /// The byte offset of the content, which follows the header.
     content_at: usize,
     sections: u8,
-    /// Where the ids, the replays and the login begin.
+    /// The byte offset of the rotations, which are followed by the replays and the login.
     ids_at: usize,
     idle_timeout_ms: Register<u64>,
     attributes: Entries<'n>,
     counters: Entries<'n>,
     sets: Entries<'n>,
-    /// Of the set that was read in part.
+    /// The member offsets of the partially decoded set, if there is one.
     members: Option<MemberPlaces<'n>>,
     pub unread: Unread,
 }
 
-/// One kind of entries in a record.
+/// The byte offsets of a record's attribute, counter or set section, and of the selected entries in it.
 struct Entries<'n> {
     start: usize,
     end: usize,
-    /// Where the last one begins.
+    /// The byte offset of the section's last entry, or `None` if the section is empty.
     last_at: Option<usize>,
-    /// The entries asked for, ascending.
+    /// The byte ranges of the selected entries, sorted by name.
     places: Vec<Place<'n>>,
 }
 
-/// Where an entry is. One that the record does not have begins and ends where it would be.
+/// The byte range of one entry in a record. If the record lacks the entry, the range is empty and marks its
+/// insertion point.
 struct Place<'n> {
     name: &'n str,
     start: usize,
     end: usize,
 }
 
-/// Takes an excerpt for a change made by `origin`. None if the change takes the whole session: the record has ended,
-/// or does not name that origin yet.
+/// Decodes an excerpt for a new write by `origin`.
+///
+/// Returns `None` if the whole session must be decoded instead, because the session has ended or its origin
+/// table lacks `origin`.
 pub fn take<'n>(
     record: &Bytes,
     parts: &Parts<'n>,
@@ -134,7 +143,8 @@ pub fn take<'n>(
     excerpt(record, parts, |table| table.contains(origin), limits)
 }
 
-/// Takes an excerpt that a fragment can be merged into. None if that takes the whole session.
+/// Decodes an excerpt that `fragment` can be merged into. Returns `None` if the merge needs the whole
+/// session.
 pub fn take_for<'n>(
     record: &Bytes,
     fragment: &'n Session,
@@ -147,11 +157,14 @@ pub fn take_for<'n>(
         has_all
     };
     let excerpt = excerpt(record, &parts, has_all, limits)?;
+    // Different creation metadata could change the record's header, which an excerpt copies unchanged.
     Ok(excerpt.filter(|(session, _)| session.birth == fragment.birth))
 }
 
-/// The fragment of a record that has these entries as they are, and the last use. Merged into the record as it was before
-/// they changed, it gives the record. None if the record has ended.
+/// Returns a fragment with the current state of the selected entries and the last touch time, or `None` if
+/// the session has ended.
+///
+/// Merging it into a copy of the record from before those entries changed gives the current record.
 pub fn fragment(
     record: &Bytes,
     parts: &Parts<'_>,
@@ -164,7 +177,7 @@ pub fn fragment(
     Ok(Some(Session { birth, complete: false, root: Root::Live(body) }))
 }
 
-/// The sets of a record, with only those members that `is_wanted` selects by set name and member.
+/// Decodes a record's sets, with only the members that `is_wanted` selects by set name and member.
 pub(crate) fn sets_where(
     record: &Bytes,
     limits: &DecodeLimits,
@@ -216,6 +229,8 @@ fn excerpt<'n>(
     if Section::Auth.is_in(sections) {
         decoder.skip_auth()?;
     }
+    // The login was already skipped, so mask out its section bit to keep the lookahead from skipping it
+    // again.
     body.idle_timeout_ms = decoder.idle_timeout_ms(sections & Section::Attributes as u8)?;
     let mut unread = Unread::default();
     let attributes = decoder.entries(
@@ -223,7 +238,7 @@ fn excerpt<'n>(
         &parts.attributes,
         (&mut body.attributes, |decoder| decoder.register(Decoder::value)),
         |decoder, name| {
-            // The one without a name is the idle time-out.
+            // The attribute with the empty name stores the idle timeout, and does not count toward the limit.
             unread.attributes += usize::from(!name.is_empty());
             decoder.skip_attribute()
         },
@@ -274,7 +289,8 @@ fn excerpt<'n>(
 }
 
 impl<'a> Decoder<'a> {
-    /// Reads the entries that are wanted, and passes over the others.
+    /// Decodes the `wanted` entries of one section into `decoded`, calls `skip` for the others, and returns
+    /// the section's offsets.
     fn entries<'n, T>(
         &mut self,
         is_there: bool,
@@ -290,6 +306,8 @@ impl<'a> Decoder<'a> {
         while is_there && let Some(name) = names.next(&mut self.reader)? {
             let start = end;
             last_at = Some(start);
+            // Both lists are sorted, so a wanted name that sorts before this entry is absent, and would be
+            // inserted here.
             while let Some(name) = wanted.next_if(|wanted| *wanted < name) {
                 places.push(Place { name, start, end: start });
             }
@@ -308,8 +326,10 @@ impl<'a> Decoder<'a> {
 }
 
 impl Source<'_> {
-    /// The record with the changed excerpt in it. None if more has changed than entries and the last use: then the
-    /// whole session must be changed.
+    /// Returns the record with the entries of the `changed` excerpt written back.
+    ///
+    /// Returns `None` if the creation metadata or idle timeout changed, or the session ended. The caller must
+    /// then change the whole session instead.
     pub fn with(self, changed: &Session) -> Option<Bytes> {
         let is_changed = |body: &Body| body.lapsed.is_some() || body.idle_timeout_ms != self.idle_timeout_ms;
         let body = changed.body().filter(|body| changed.birth == self.birth && !is_changed(body))?;
@@ -341,7 +361,7 @@ impl Source<'_> {
     }
 }
 
-/// About what the attributes of an excerpt take in a record.
+/// Estimates the encoded size of an excerpt's attributes, in bytes.
 fn bytes_of(body: &Body) -> usize {
     let value = |value: &Option<Value>| value.as_ref().map_or(0, |value| value.bytes.len());
     let attributes = body.attributes.iter().flat_map(|(name, register)| {
@@ -351,12 +371,12 @@ fn bytes_of(body: &Body) -> usize {
 }
 
 impl Entries<'_> {
-    /// What the entries that were asked for take.
+    /// Returns the total size of the selected entries in the original record, in bytes.
     fn bytes_found(&self) -> usize {
         self.places.iter().map(|place| place.end - place.start).sum()
     }
 
-    /// Writes all entries, the changed ones in their places.
+    /// Writes the whole section, encoding the `changed` entries and copying all others from `record`.
     fn replace<T>(
         &self,
         record: &[u8],
@@ -372,7 +392,8 @@ impl Entries<'_> {
             if place.start == self.end
                 && let Some(last) = self.last_at.and_then(|last_at| last_at.checked_sub(copied))
             {
-                // The lowest bit of a name's length says that another entry follows.
+                // This entry is appended after the old last entry, which was just copied. Set the lowest bit
+                // of that entry's name length, which says that another entry follows.
                 encoder.out.out[at + last] |= 1;
             }
             copied = place.end;

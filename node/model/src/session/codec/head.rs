@@ -1,4 +1,4 @@
-//! The first part of a record: version, flags, namespace, origins, birth.
+//! The header of a record: its version, flags, namespace, origin table and creation metadata.
 
 use super::origins::Origins;
 use super::read::Reader;
@@ -6,7 +6,8 @@ use super::write::Writer;
 use super::{DecodeError, EPOCH_MS, VERSION, VERSION_WITH_GENERATION};
 use crate::session::{Birth, Generation, Session, Stamp};
 
-/// Times are written in the longest of these units, in milliseconds, that loses nothing.
+/// The units in which the header can store its timeouts, in milliseconds. The encoder picks the longest unit
+/// that loses no precision.
 const UNITS_MS: [u64; 3] = [1, 1_000, 60_000];
 
 pub(super) const REVOKED: u8 = 1;
@@ -14,7 +15,7 @@ const COMPLETE: u8 = 2;
 const UNIT_SHIFT: u8 = 2;
 const VERSION_SHIFT: u8 = 4;
 
-/// The head of a record, its namespace still in place.
+/// The decoded header of a record. It borrows the namespace instead of copying it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head<'a> {
     pub(crate) revoked: bool,
@@ -41,7 +42,7 @@ impl<'a> Head<'a> {
     }
 }
 
-/// Whether an encoded record or fragment is a tombstone, judged by its first byte.
+/// Returns whether an encoded record or fragment is a tombstone. Reads only the first byte.
 pub fn is_revocation(record: &[u8]) -> bool {
     record.first().is_some_and(|flags| flags & REVOKED != 0)
 }
@@ -51,8 +52,9 @@ pub(super) fn write(out: &mut Writer, head: &Head<'_>, origins: &Origins) {
     let lifetime_ms = head.absolute_deadline_ms.wrapping_sub(head.created.wall_ms());
     let unit = longest_unit(lifetime_ms, head.idle_timeout_ms);
     let unit_ms = UNITS_MS[usize::from(unit)];
-    // A revocation is complete by itself.
+    // A tombstone is always a complete state.
     let complete = revoked || complete;
+    // Use the older version whenever possible, so that every release can read the record.
     let version = if head.generation == Generation::NONE { VERSION } else { VERSION_WITH_GENERATION };
     out.byte(version << VERSION_SHIFT | unit << UNIT_SHIFT | u8::from(complete) << 1 | u8::from(revoked));
     if version == VERSION_WITH_GENERATION {
@@ -103,7 +105,8 @@ pub fn read<'a>(reader: &mut Reader<'a>) -> Result<(Head<'a>, Origins), DecodeEr
     ))
 }
 
-/// The generation and the tag, which follow the flags in version 2.
+/// Reads the generation and the tag, which follow the flags in version 2. Returns `Generation::NONE` and 0
+/// for version 1.
 #[inline(always)]
 pub(super) fn read_generation(reader: &mut Reader<'_>, flags: u8) -> Result<(Generation, u8), DecodeError> {
     const MALFORMED: DecodeError = DecodeError::Malformed("non-canonical generation");
@@ -119,6 +122,8 @@ pub(super) fn read_generation(reader: &mut Reader<'_>, flags: u8) -> Result<(Gen
     };
     let packed = reader.varint()?;
     let generation = Generation { epoch, renewal: u32::try_from(packed >> 2).map_err(|_| MALFORMED)? };
+    // Reject generations that have a shorter encoding: `NONE` uses version 1, and a horizon is stored as its
+    // number.
     if generation == Generation::NONE || generation.horizon_number() != horizon {
         return Err(MALFORMED);
     }
@@ -131,6 +136,7 @@ fn read_time(reader: &mut Reader<'_>, unit: u8) -> Result<u64, DecodeError> {
     reader.varint()?.checked_mul(*unit_ms).ok_or(DecodeError::Malformed("time exceeds 64 bits"))
 }
 
+/// Returns the index in `TIME_UNITS_MS` of the longest unit that divides both durations.
 fn longest_unit(lifetime_ms: u64, idle_timeout_ms: u64) -> u8 {
     let fits = |unit_ms: u64| lifetime_ms.is_multiple_of(unit_ms) && idle_timeout_ms.is_multiple_of(unit_ms);
     if fits(60_000) {

@@ -1,4 +1,5 @@
-//! Reads and replaces some members of a set without decoding the others, so that a large set is cheap to change.
+//! Reads and replaces selected members of a set without decoding the others, so that a large set is cheap to
+//! change.
 
 use std::ops::Range;
 
@@ -9,18 +10,22 @@ use super::decode::Decoder;
 use super::encode::Encoder;
 use crate::session::{Members, Presence};
 
-/// Where a set's members are in a record.
+/// The byte offsets of a set's members within a record.
 pub(super) struct MemberPlaces<'n> {
     all: Range<usize>,
-    /// How many were not asked for.
+    /// The number of members that were not selected.
     pub(super) unread: usize,
-    /// Those asked for, ascending. One that the set lacks has an empty range where it would be.
+    /// The selected members with their byte ranges, in sorted order. An absent member has an empty range at
+    /// its insertion point.
     asked: Vec<(&'n [u8], Range<usize>)>,
 }
 
 impl<'a> Decoder<'a> {
-    /// Reads the members that `is_wanted` selects, which also gets their positions, and skips the others.
-    /// Returns them, how many were skipped, and where the first member begins.
+    /// Decodes the members that `is_wanted` selects, and skips the others.
+    ///
+    /// `is_wanted` also receives each member's start offset, and `on_member_end` receives the end offset of
+    /// each decoded member. Returns the decoded members, the number of skipped members, and the offset of the
+    /// first member.
     pub(super) fn members_where(
         &mut self,
         mut is_wanted: impl FnMut(&'a [u8], usize) -> bool,
@@ -46,7 +51,7 @@ impl<'a> Decoder<'a> {
         Ok((members, unread, first_at))
     }
 
-    /// Reads the `wanted` members, which must ascend, and notes their places.
+    /// Decodes the `wanted` members, which must be sorted, and returns them with their byte offsets.
     pub(super) fn some_members<'n>(
         &mut self,
         wanted: &[&'n [u8]],
@@ -55,6 +60,8 @@ impl<'a> Decoder<'a> {
         let mut wanted = wanted.iter().copied().peekable();
         let (mut asked, mut ends) = (Vec::new(), Vec::new());
         let is_wanted = |member: &[u8], start| {
+            // Both lists are sorted, so a wanted member that sorts before this one is absent, and would be
+            // inserted here.
             while let Some(absent) = wanted.next_if(|wanted| *wanted < member) {
                 asked.push((absent, start, false));
             }
@@ -69,7 +76,8 @@ impl<'a> Decoder<'a> {
         Ok((members, MemberPlaces { all: first_at..end, unread, asked }))
     }
 
-    /// The record was checked when it came into memory, so the dots are not checked again.
+    /// Skips a member's additions without validating them. The record was already validated when it was
+    /// loaded into memory.
     #[inline(always)]
     fn skip_additions(&mut self) -> Result<(), DecodeError> {
         for _ in 0..self.reader.varint()? {
@@ -81,7 +89,9 @@ impl<'a> Decoder<'a> {
 }
 
 impl MemberPlaces<'_> {
-    /// Writes the whole set, with the members that were asked for as they are now. No change takes a member out of a set.
+    /// Writes the whole set, encoding the selected `members` and copying all others from `record`.
+    ///
+    /// A removed member stays in the set as a tombstone, so no change ever deletes a member's bytes.
     pub(super) fn replace(&self, record: &[u8], encoder: &mut Encoder, members: &Members) {
         encoder.out.varint((self.unread + members.len()) as u64);
         let mut copied = self.all.start;

@@ -1,9 +1,9 @@
-//! The canonical encoding of a session. Equal states have equal bytes.
+//! The canonical encoding of a session, in which equal states have equal bytes.
 //!
-//! Numbers are varints. All origins of a record stand in one table, the creator
-//! first, and are named by index. Creation is relative to the start of 2026,
-//! every other stamp to the creation. Maps are sorted; a bit in the length of
-//! each name says whether another one follows.
+//! Numbers are varints. Each record lists its origins once in a table, starting with the creator, and refers
+//! to them by index. The creation time is relative to the start of 2026, and all other timestamps are
+//! relative to the creation. Maps are sorted, and one bit in the length of each name says whether another
+//! entry follows.
 //!
 //! ```text
 //! record    = flags [generation] namespace origins created lifetime idle-timeout (content | revocation)
@@ -12,15 +12,15 @@
 //! origins   = { replica:* more:1, incarnation }
 //! stamp     = ms:* has-counter:1 [counter]
 //! content   = sections [last-seen] [lapse] [register of ids] [replays] [register of auth] [{ name register }] [{ name counter }] [{ name set }]
-//! idle-timeout = the value of the attribute without a name: 8 bytes of data, big-endian
+//! idle-timeout = the value of the attribute with the empty name: 8 bytes of data, big-endian
 //! revocation = stamp origin, seq, reason
-//! lapse     = stamp origin, and nothing but the last use beside it
+//! lapse     = stamp origin; last-seen is the only other section allowed
 //! register  = { origin:* has-seen:1 more:1, seq, [vector], stamp, value }
 //! id        = 1 secret:16 has-cut:1 [stamp origin] grace-ends count { secret:16 accepted-until }
 //! replays   = count { origin, seq, stamp }
 //! value     = 0 | length:* kind:2 bytes
 //! counter   = count { origin:* has-added:1 has-subtracted:1, [added] [subtracted] }
-//! set       = count { member count { origin:* in-force:1, seq } }
+//! set       = count { member count { origin:* is-active:1, seq } }
 //! ```
 
 mod decode;
@@ -48,32 +48,34 @@ pub use shape::{Own, Shape, split};
 
 use super::Session;
 
-/// The version of records without a generation, which every release reads.
+/// The encoding version of records without a generation, which every release can read.
 const VERSION: u8 = 1;
-/// Since format 6.
+/// The encoding version of records with a generation, which requires data format 6.
 const VERSION_WITH_GENERATION: u8 = 2;
 
-/// The name under which a changed idle time-out stands among the attributes. No attribute can have
-/// it, and it is the first in order. Nodes of the first release, which do not know what it means,
-/// keep it and pass it on like an attribute.
+/// The reserved attribute name under which a changed idle timeout is stored.
+///
+/// No real attribute can have this name, and it sorts first. Nodes of the first release do not know its
+/// meaning, but store and replicate it like any other attribute.
 const IDLE_TIMEOUT: &str = "";
 
-/// 2026-01-01T00:00:00Z, to which creation times are relative.
+/// The base from which creation times are encoded: 2026-01-01T00:00:00Z, in milliseconds since the Unix
+/// epoch.
 const EPOCH_MS: u64 = 1_767_225_600_000;
 
-/// The 48 bits of milliseconds in a stamp.
+/// The mask for a 48-bit millisecond value, the physical part of an HLC timestamp.
 const WALL_MASK: u64 = (1 << 48) - 1;
 
-/// What a record may cost to decode.
+/// Limits on the memory that decoding one record may use.
 ///
-/// It must be well above the limits on writes: concurrent writes at several
-/// replicas, each within its limits, merge into more.
+/// They must be well above the limits on writes, because valid concurrent writes on several replicas can
+/// merge into a larger record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DecodeLimits {
-    /// The longest record, in bytes. Default: 4 MiB.
+    /// The maximum size of a record, in bytes. Default: 4 MiB.
     pub bytes_max: usize,
-    /// The most names, writes, members, shares and causal entries together;
-    /// each takes a few hundred bytes of memory at most. Default: 65 536.
+    /// The maximum total number of names, writes, set members, counter shares and version vector entries.
+    /// Each takes at most a few hundred bytes of memory. Default: 65,536.
     pub items_max: usize,
 }
 
@@ -94,25 +96,26 @@ impl DecodeLimits {
 }
 
 impl Session {
-    /// The canonical encoding.
+    /// Returns the canonical encoding of the session.
     ///
-    /// Registers in `attributes` that were never written mean nothing and are left out.
+    /// Attribute registers that were never written carry no information, and are omitted.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         encode::session(self)
     }
 
-    /// Reads an encoding; values share its memory.
+    /// Decodes a session. Its values share the buffer of `record`.
     ///
     /// # Errors
-    /// [`DecodeError`] if the bytes are beyond `limits`, or are not exactly what [`Session::encode`] writes.
+    /// Returns a [`DecodeError`] if the record exceeds `limits`, or is not exactly what [`Session::encode`]
+    /// would write.
     pub fn decode(record: &Bytes, limits: &DecodeLimits) -> Result<Self, DecodeError> {
         limits.check_len(record)?;
         decode::session(record, limits.items_max)
     }
 }
 
-/// A part of the content that may be there.
+/// An optional section of a record's content. Each value is the section's bit in the record's section mask.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Section {
     LastSeen = 1,
@@ -134,7 +137,7 @@ impl Section {
         sections & self as u8 != 0
     }
 
-    /// Which sections a content has.
+    /// Reads and validates the bit mask of the sections that a record contains.
     pub(crate) fn read(reader: &mut Reader<'_>) -> Result<u8, DecodeError> {
         let sections = reader.byte()?;
         let beside_lapse = Self::LastSeen as u8 | Self::Lapse as u8;

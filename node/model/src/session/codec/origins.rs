@@ -1,4 +1,4 @@
-//! The record's table of origins: each is written once, then named by its index.
+//! A record's origin table. Each origin is encoded once, and the rest of the record refers to it by index.
 
 use smallvec::SmallVec;
 
@@ -7,12 +7,14 @@ use super::read::Reader;
 use super::write::Writer;
 use crate::session::{Origin, ReplicaId, Root, Session, VersionVector};
 
-/// The creator first, the others ascending. Each call reads several records, and most records have few origins, so
-/// those need no allocation.
+/// The origins that a record refers to: the creator first, and then the others in sorted order.
+///
+/// Small tables are stored inline, because each request reads several records and most records have few
+/// origins.
 #[derive(Clone, Debug)]
 pub struct Origins {
     table: SmallVec<[Origin; 4]>,
-    /// Of those after the creator, whether anything has named them.
+    /// For each origin after the creator, whether the decoder has seen a reference to it.
     used: SmallVec<[bool; 8]>,
 }
 
@@ -27,14 +29,15 @@ impl Origins {
         origins
     }
 
-    /// Before any index is given out.
+    /// Adds an origin if it is missing. This shifts later indexes, so add all origins before encoding any
+    /// index.
     pub(super) fn add(&mut self, origin: Origin) {
         if !self.contains(origin) {
             self.table.insert(self.index(origin) as usize, origin);
         }
     }
 
-    /// The index of an origin that was collected.
+    /// Returns the index of `origin`, or its insertion point if it is not in the table.
     pub(super) fn index(&self, origin: Origin) -> u64 {
         if self.table.first() == Some(&origin) {
             return 0;
@@ -75,7 +78,7 @@ impl Origins {
         Ok(origins)
     }
 
-    /// An origin, and whether another one follows.
+    /// Reads one table entry. Returns the origin, and whether another entry follows.
     #[inline(always)]
     fn read_one(reader: &mut Reader<'_>) -> Result<(Origin, bool), DecodeError> {
         reader.item()?;
@@ -91,7 +94,7 @@ impl Origins {
         self.table.first().copied().unwrap_or_default()
     }
 
-    /// The origin at an index.
+    /// Returns the origin at `index`, and marks it as referenced.
     pub(crate) fn get(&mut self, index: u64) -> Result<Origin, DecodeError> {
         let index = usize::try_from(index).unwrap_or(usize::MAX);
         let origin = self.table.get(index).ok_or(DecodeError::Malformed("unknown origin"))?;
@@ -101,13 +104,14 @@ impl Origins {
         Ok(*origin)
     }
 
+    /// Rejects a table with an unreferenced origin, which the canonical encoding never has.
     pub(crate) fn finish(&self) -> Result<(), DecodeError> {
         let unused = self.used.iter().any(|used| !used);
         if unused { Err(DecodeError::Malformed("unused origin")) } else { Ok(()) }
     }
 }
 
-/// Tells each origin that a session names, some of them repeatedly.
+/// Calls `visit` for each origin that a session's content or revocation refers to, possibly more than once.
 pub(super) fn collect(session: &Session, found: &mut impl FnMut(Origin)) {
     let body = match &session.root {
         Root::Revoked(revocation) => return found(revocation.stamp.origin),

@@ -1,8 +1,10 @@
-//! Overwrites attributes and moves the last use within the bytes of a record. That is what most writes do.
+//! The fast path for most writes: overwrites attributes and the last touch time directly in the encoded
+//! record.
 //!
-//! A patch gives byte for byte what `merge` gives for a write that supersedes all that an attribute holds: the write alone
-//! is left. The table of origins stays as it is, since such a write names every origin that the attribute named, and is
-//! taken only if it names no new one. Anything else is left to `excerpt` or to the whole session.
+//! A patch applies only to a write that supersedes all current writes of its attributes, and gives exactly
+//! the same bytes as `merge`. The origin table does not change: such a write refers to every origin that the
+//! attribute referred to, and it is patched only if it adds no new origin. All other changes use `excerpt` or
+//! the whole session.
 
 use std::ops::Range;
 
@@ -17,41 +19,44 @@ use super::write::Writer;
 use super::{DecodeError, DecodeLimits, Section, Unread};
 use crate::session::{AttributeRef, Dot, Session, SessionView};
 
-/// A record up to this length is copied if a patch changes its length. To resize it, the allocator would look it up in
-/// tables that are rarely in the CPU's cache.
+/// The largest record that is copied instead of resized when a patch changes its length, in bytes. Resizing
+/// makes the allocator consult tables that are rarely in the CPU cache.
 const COPIED_BYTES_MAX: usize = 2 << 10;
 
-/// For each origin its highest dot, origins ascending.
+/// A compact version vector: the highest dot of each origin, sorted by origin.
 type Clock = SmallVec<[Dot; 2]>;
 
-/// Where an attribute's writes are, and all that they have seen, themselves included.
+/// The byte range of an attribute's writes, and the version vector that covers those writes and their causal
+/// contexts.
 struct Place {
     writes: Range<usize>,
     clock: Clock,
 }
 
-/// A complete record that has not ended, and some of its attributes.
+/// A record that can be patched, with the locations of the attributes to overwrite. The record is complete
+/// and has not ended.
 pub(crate) struct Located<'r> {
     head: Head<'r>,
     origins: Origins,
     last_seen_ms: u64,
     last_seen: Range<usize>,
     places: SmallVec<[Place; 1]>,
-    /// All entries of the record, for the limits on sessions.
+    /// Counts of all entries in the record, which are needed to enforce the session limits.
     pub(crate) entries: Unread,
 }
 
-/// Bytes that take the place of others in one record.
+/// A set of byte range replacements for one encoded record.
 pub struct Patch {
-    /// Ascending: a range of the record, and the range of `bytes` that replaces it.
+    /// Pairs of a range in the record and the range in `writer` that replaces it, sorted by offset.
     splices: SmallVec<[(Range<usize>, Range<usize>); 2]>,
-    /// The fragment of a new write, then what the splices name.
+    /// The encoded fragment if the patch is for a new write, followed by the replacement bytes.
     bytes: Writer,
     fragment_bytes: usize,
 }
 
 impl<'r> Located<'r> {
-    /// Finds attributes. None unless the record has all of them, and their names ascend.
+    /// Locates the named attributes in a record. Returns `None` if the record cannot be patched, an attribute
+    /// is missing, or `names` is not sorted.
     pub(crate) fn find<'n>(
         view: SessionView<'r>,
         names: impl Iterator<Item = &'n str>,
@@ -65,7 +70,7 @@ impl<'r> Located<'r> {
         }
         let (mut names, mut places, mut entries) = (names.peekable(), SmallVec::new(), Unread::default());
         decoder.each_entry(Section::Attributes.is_in(sections), |decoder, name| {
-            // The one without a name is the idle time-out.
+            // The attribute with the empty name stores the idle timeout, and does not count toward the limit.
             entries.attributes += usize::from(!name.is_empty());
             match names.next_if(|wanted| is_name(name, wanted) && !name.is_empty()) {
                 Some(_) => decoder.place().map(|place| places.push(place)),
@@ -85,8 +90,11 @@ impl<'r> Located<'r> {
         Ok(names.next().is_none().then_some(located))
     }
 
-    /// A new write of the attributes that were found. A last use of 0 moves nothing. None if the record does not name the
-    /// write's origin yet, or has seen its dot.
+    /// Builds the patch and fragment for a new write to the located attributes. A `last_seen_ms` of 0 leaves
+    /// the last touch time unchanged.
+    ///
+    /// Returns `None` if the origin table lacks the write's origin, or if an attribute has already seen its
+    /// dot.
     pub(crate) fn write(
         mut self,
         (dot, hlc): (Dot, u64),
@@ -97,6 +105,8 @@ impl<'r> Located<'r> {
             if !self.origins.contains(dot.origin) || covers(clock, dot) {
                 return None;
             }
+            // From here on, `clock` is the new write's causal context, which must omit the write's own
+            // origin.
             clock.retain(|seen| seen.origin != dot.origin && !crate::injected_bug!(PatchHasSeenNothing));
         }
         let fragment = self.fragment((dot, hlc), attributes, last_seen_ms);
@@ -108,10 +118,12 @@ impl<'r> Located<'r> {
 
     fn fragment(&self, (dot, hlc): (Dot, u64), attributes: &[AttributeRef<'_>], last_seen_ms: u64) -> Writer {
         let named = self.places.iter().flat_map(|place| place.clock.iter().chain([&dot]));
+        // The fragment has its own origin table, so its indexes can differ from the record's. The patch must
+        // encode the write again.
         let mut origins = Origins::new(self.head.created.origin);
         named.for_each(|named| origins.add(named.origin));
         let values_bytes: usize = attributes.iter().map(|attribute| attribute.bytes.len()).sum();
-        // With room for the patch, which has the values once more.
+        // Reserve space for the patch too, which contains the values a second time.
         let (mut out, created_ms) = (Writer::new(256 + 2 * values_bytes), self.head.created.wall_ms());
         head::write(&mut out, &Head { complete: false, ..self.head }, &origins);
         out.byte(
@@ -129,7 +141,8 @@ impl<'r> Located<'r> {
         encoder.out
     }
 
-    /// Goes on behind a fragment, which may be empty. `put` writes what goes into one place.
+    /// Builds a patch by appending the replacement bytes to `fragment`, which may be empty. `encode_write`
+    /// encodes the new content of one attribute.
     fn patch<T>(
         self,
         fragment: Writer,
@@ -140,6 +153,7 @@ impl<'r> Located<'r> {
         let (fragment_bytes, created_ms) = (fragment.out.len(), self.head.created.wall_ms());
         let (mut encoder, mut splices) =
             (Encoder { out: fragment, origins: self.origins, created_ms }, SmallVec::new());
+        // The last touch time merges by maximum, so it is replaced only by a later time.
         if last_seen_ms > self.last_seen_ms {
             encoder.out.varint(last_seen_ms.wrapping_sub(created_ms));
             splices.push((self.last_seen, fragment_bytes..encoder.out.out.len()));
@@ -154,18 +168,23 @@ impl<'r> Located<'r> {
 }
 
 impl Patch {
-    /// What merges a fragment into a record. None if that takes more than a patch, or changes nothing.
+    /// Builds the patch that merges `fragment` into `record`. Returns `None` if the merge needs more than a
+    /// patch, or changes nothing.
     pub fn of_fragment(record: &Bytes, fragment: &Session, limits: &DecodeLimits) -> Option<Self> {
         let body = super::excerpt::entries_alone(fragment)
             .filter(|it| it.counters.is_empty() && it.sets.is_empty())?;
         let names = body.attributes.keys().map(|name| &**name);
         let located = Located::find(SessionView::open(record, limits).ok()?, names).ok()??;
+        // A patch never rewrites the header, so the two headers must match in everything but the `complete`
+        // flag.
         if located.head != (Head { complete: true, ..Head::of(fragment) }) {
             return None;
         }
         for (register, Place { clock, .. }) in body.attributes.values().zip(&located.places) {
             let [write] = register.writes() else { return None };
             let mut origins = write.seen.dots.keys().chain([&write.dot.origin]);
+            // The write must supersede all stored writes. A concurrent write would have to be kept next to
+            // them, which needs a full merge.
             let has_seen_all = clock.iter().all(|held| write.covers(*held))
                 || crate::injected_bug!(PatchDropsConcurrentWrites);
             if !has_seen_all || covers(clock, write.dot) || !origins.all(|it| located.origins.contains(*it)) {
@@ -179,22 +198,26 @@ impl Patch {
         (!patch.splices.is_empty()).then_some(patch)
     }
 
-    /// The encoded fragment of a new write.
+    /// Returns the encoded fragment of the new write. It is empty if the patch was built from an existing
+    /// fragment.
     pub fn fragment(&self) -> &[u8] {
         &self.bytes.out[..self.fragment_bytes]
     }
 
-    /// How long its record becomes.
+    /// Returns the length that `record` will have after the patch, in bytes.
     pub fn patched_bytes(&self, record: &[u8]) -> usize {
         self.splices.iter().fold(record.len(), |bytes, (old, new)| bytes + new.len() - old.len())
     }
 
-    /// Changes the record that it was made for. Whoever else holds that record keeps it as it was.
+    /// Applies the patch to the record that it was built for. A shared buffer is copied, so other references
+    /// still see the old record.
     pub fn apply(&self, record: Bytes) -> Bytes {
         let bytes = self.patched_bytes(&record);
         if record.is_unique() && (bytes == record.len() || bytes > COPIED_BYTES_MAX) {
             let mut record = Vec::from(record);
             record.reserve_exact(bytes.saturating_sub(record.len()));
+            // Splice from back to front, so that a change in length does not shift the ranges that are still
+            // to be replaced.
             for (old, new) in self.splices.iter().rev() {
                 let (rest, end) = (old.end..record.len(), old.start + new.len());
                 if end != old.end {
@@ -204,7 +227,8 @@ impl Patch {
                 }
                 record[old.start..end].copy_from_slice(&self.bytes.out[new.clone()]);
             }
-            // Within one of the allocator's size classes nothing moves.
+            // Shrinking to fit does not move the buffer, as long as it stays in the same allocator size
+            // class.
             return record.into_boxed_slice().into();
         }
         let (mut out, mut copied) = (Vec::with_capacity(bytes), 0);
@@ -223,6 +247,8 @@ fn covers(clock: &Clock, dot: Dot) -> bool {
 }
 
 impl Decoder<'_> {
+    /// Calls `read` with the name of each entry in a section, without validating the names. `has_more` says
+    /// whether the section is present.
     pub(super) fn each_entry(
         &mut self,
         mut has_more: bool,
@@ -236,7 +262,7 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    /// Reads an attribute but for its values.
+    /// Reads the byte range and version vector of an attribute, and skips its values.
     fn place(&mut self) -> Result<Place, DecodeError> {
         let (start, mut clock) = (self.reader.position(), Clock::new());
         let mut add = |dot: Dot| match clock.binary_search_by_key(&dot.origin, |held| held.origin) {

@@ -1,4 +1,4 @@
-//! Reads the primitives of the encoding, and refuses any but the canonical form.
+//! Reads the primitive types of the encoding, and rejects non-canonical forms.
 
 use bytes::Bytes;
 
@@ -6,11 +6,11 @@ use super::DecodeError;
 
 const LEN_MAX: &str = "length exceeds the record size";
 
-/// A position in a record.
+/// A cursor over an encoded record, which also enforces the limit on decoded items.
 #[derive(Clone)]
 pub struct Reader<'a> {
     record: &'a Bytes,
-    /// What is not read yet.
+    /// The bytes that have not been read yet.
     rest: &'a [u8],
     items_left: usize,
     items_max: usize,
@@ -21,7 +21,7 @@ impl<'a> Reader<'a> {
         Self { record, rest: record, items_left: items_max, items_max }
     }
 
-    /// How many bytes were read.
+    /// Returns the number of bytes read so far.
     pub(crate) fn position(&self) -> usize {
         self.record.len() - self.rest.len()
     }
@@ -30,7 +30,7 @@ impl<'a> Reader<'a> {
         self.record
     }
 
-    /// Counts one more item against the limit, before room is made for it.
+    /// Counts one more item against the decode limit. Call this before allocating memory for the item.
     pub(crate) fn item(&mut self) -> Result<(), DecodeError> {
         let too_many =
             DecodeError::TooLarge { what: "items", limit: self.items_max, actual: self.items_max + 1 };
@@ -44,7 +44,8 @@ impl<'a> Reader<'a> {
 
     #[inline(always)]
     pub(crate) fn varint(&mut self) -> Result<u64, DecodeError> {
-        // Most numbers take one byte or two.
+        // Fast path: most numbers take one or two bytes. A second byte of 0 is not canonical, and falls
+        // through to be rejected.
         let number;
         (number, self.rest) = match *self.rest {
             [low @ ..0x80, ref rest @ ..] => (u64::from(low), rest),
@@ -54,7 +55,8 @@ impl<'a> Reader<'a> {
         Ok(number)
     }
 
-    /// Passes over a number of a record that was checked, and gives its lowest byte.
+    /// Skips a varint without validating it, and returns its first byte, which contains the lowest bits. The
+    /// record must have been validated before.
     #[inline(always)]
     pub(super) fn skip_varint(&mut self) -> Result<u8, DecodeError> {
         let lowest = self.byte()?;
@@ -70,6 +72,8 @@ impl<'a> Reader<'a> {
         let mut shift = 0;
         while shift < 64 {
             let byte = self.byte()?;
+            // A trailing zero byte is an overlong encoding, and the tenth byte has room for only the 64th
+            // bit.
             if byte == 0 && shift > 0 || shift == 63 && byte > 1 {
                 return Err(DecodeError::Malformed("non-canonical varint"));
             }
@@ -91,30 +95,31 @@ impl<'a> Reader<'a> {
         self.rest.split_off(..len).ok_or(DecodeError::Truncated)
     }
 
-    /// Bytes of a known length, shared with the record.
+    /// Reads `len` bytes that share the record's buffer.
     pub(crate) fn shared(&mut self, len: usize) -> Result<Bytes, DecodeError> {
         let bytes = self.raw(len)?;
         Ok(self.record.slice_ref(bytes))
     }
 
-    /// Bytes of a length that is known when this is compiled.
+    /// Reads a fixed-size byte array.
     pub(crate) fn array<const LEN: usize>(&mut self) -> Result<[u8; LEN], DecodeError> {
         self.raw(LEN)?.try_into().map_err(|_| DecodeError::Truncated)
     }
 
-    /// A length, then bytes, shared with the record.
+    /// Reads length-prefixed bytes that share the record's buffer.
     pub(crate) fn bytes(&mut self) -> Result<Bytes, DecodeError> {
         let len = self.usize()?;
         self.shared(len)
     }
 
-    /// A length, then bytes.
+    /// Reads length-prefixed bytes as a borrowed slice.
     pub(crate) fn slice(&mut self) -> Result<&'a [u8], DecodeError> {
         let len = self.usize()?;
         self.raw(len)
     }
 
-    /// Passes over a value: its length stands above two bits for its kind.
+    /// Skips an attribute value. Its prefix stores the kind in the lowest two bits, and the length in the
+    /// others.
     #[inline(always)]
     pub(crate) fn skip_value(&mut self) -> Result<(), DecodeError> {
         let head = self.usize()?;
@@ -125,26 +130,27 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(self.raw(len)?).map_err(|_| DecodeError::Malformed("text is not valid UTF-8"))
     }
 
-    /// A length, then text.
+    /// Reads a length-prefixed UTF-8 string.
     pub(crate) fn str(&mut self) -> Result<&'a str, DecodeError> {
         let len = self.usize()?;
         self.text(len)
     }
 
-    /// A name and whether another one follows it.
+    /// Reads an entry's name. Also returns whether another entry follows.
     pub(crate) fn name(&mut self) -> Result<(&'a str, bool), DecodeError> {
         let head = self.usize()?;
         Ok((self.text(head >> 1)?, head & 1 == 1))
     }
 
-    /// As [`Self::name`], for a name that is only compared.
+    /// Like [`Self::read_name`], but skips UTF-8 validation, for names that are only compared.
     #[inline(always)]
     pub(crate) fn raw_name(&mut self) -> Result<(&'a [u8], bool), DecodeError> {
         let head = self.usize()?;
         Ok((self.raw(head >> 1)?, head & 1 == 1))
     }
 
-    /// See [`super::write::Writer::hlc`].
+    /// Reads an HLC timestamp that is encoded relative to `base_ms`. See [`super::write::Writer::write_hlc`]
+    /// for the format.
     #[inline(always)]
     pub(crate) fn hlc(&mut self, base_ms: u64) -> Result<u64, DecodeError> {
         let head = self.varint()?;
@@ -156,6 +162,7 @@ impl<'a> Reader<'a> {
         Ok((base_ms.wrapping_add(after_ms) & super::WALL_MASK) << 16 | counter)
     }
 
+    /// Checks that no bytes are left.
     pub(crate) fn finish(&self) -> Result<(), DecodeError> {
         if self.rest.is_empty() { Ok(()) } else { Err(DecodeError::Malformed("trailing bytes")) }
     }

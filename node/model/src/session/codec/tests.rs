@@ -1,4 +1,4 @@
-//! What holds of the encoding.
+//! Property tests and examples for the session encoding.
 
 use bytes::Bytes;
 use proptest::prelude::*;
@@ -21,7 +21,7 @@ fn value(len: usize) -> Option<Value> {
     Some(Value { kind: ValueKind::Data, bytes: vec![7; len].into() })
 }
 
-/// Births as no honest node would make them.
+/// Generates arbitrary creation metadata, including values that a correct node would never produce.
 fn any_birth() -> impl Strategy<Value = Birth> {
     let time =
         || prop_oneof![any::<u64>(), (0..100_000_u64).prop_map(|minutes| minutes * 60_000), 0..9_000_u64];
@@ -56,7 +56,8 @@ fn mutate(record: &Bytes, edits: &[(prop::sample::Index, u8, u8)]) -> Bytes {
     bytes.into()
 }
 
-/// Whatever is decoded encodes to the same bytes, and the view agrees with it.
+/// Checks that a record that decodes successfully encodes to the same bytes, and that its view has the same
+/// content.
 fn check(record: &Bytes) -> Result<(), TestCaseError> {
     let view = SessionView::open(record, &LIMITS).and_then(SessionView::content);
     let Ok(session) = decode(record) else { return Ok(()) };
@@ -155,7 +156,8 @@ fn fragment_of_one_attribute() -> Session {
     session.fragment(body)
 }
 
-/// Nodes of the first release know attributes alone, and must keep and pass on what they do not.
+/// Nodes of the first release do not know about changed idle timeouts, but store and replicate them if they
+/// look like attributes.
 #[test]
 fn a_changed_idle_time_out_is_the_first_attribute_and_has_no_name() {
     let timeout_ms: u64 = 0x0102_0304_0506_0708;
@@ -172,7 +174,7 @@ fn a_changed_idle_time_out_is_the_first_attribute_and_has_no_name() {
     let name = named.windows(2).position(|pair| pair == [1 << 1, b'n']).unwrap();
     named.splice(name..name + 2, [0]);
     assert_eq!(changed, named);
-    // Of another kind it would be no duration.
+    // A value of any other kind is not a valid duration.
     *named.iter_mut().rev().nth(8).unwrap() += 1;
     assert!(matches!(decode(&named.into()), Err(DecodeError::Malformed(_))));
 }
@@ -238,11 +240,12 @@ fn other_forms_of_the_same_state_are_refused() {
         change(&mut changed);
         assert!(matches!(decode(&changed.into()), Err(DecodeError::Malformed(_))));
     };
-    // flags, length of the namespace, "web", creator, incarnation, other, incarnation
+    // The flags, the namespace length, "web", and then the replica ID and incarnation of the creator and the
+    // writer.
     assert_eq!(bytes[..9], [VERSION << 4 | 2 << 2, 3, b'w', b'e', b'b', 1 << 1 | 1, 3, 2 << 1, 5]);
     refused(&|bytes| drop(bytes.splice(1..2, [0x83, 0])));
     refused(&|bytes| bytes.push(0));
-    // A third origin that nothing names, and one named twice.
+    // An unreferenced third origin, and then a duplicate origin.
     refused(&|bytes| drop(bytes.splice(7..9, [2 << 1 | 1, 5, 3 << 1, 1])));
     refused(&|bytes| drop(bytes.splice(7..9, [1 << 1, 3])));
     // A revocation must be complete.
@@ -277,7 +280,7 @@ fn a_session_in_use_is_changed_by_an_excerpt() {
     let cart = session.body().unwrap().attributes["cart"].write(dot, hlc, value(5));
     let fragment = session.fragment(Body { attributes: [("cart".into(), cart)].into(), ..Body::default() });
     assert!(excerpt::take_for(&session.encode(), &fragment, &LIMITS).unwrap().is_some());
-    // Another origin must first get its place in the table.
+    // A new origin must be added to the origin table, which needs the whole session.
     let cart = Register::default().write(Dot { origin: origin(3, 1), seq: 1 }, hlc, value(5));
     let fragment = session.fragment(Body { attributes: [("cart".into(), cart)].into(), ..Body::default() });
     assert!(excerpt::take_for(&session.encode(), &fragment, &LIMITS).unwrap().is_none());

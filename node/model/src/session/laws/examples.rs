@@ -1,4 +1,5 @@
-//! Histories that are known to break other designs, and the rules that resolve conflicts.
+//! Example-based tests for the conflict resolution rules, including histories that are known to break other
+//! designs.
 
 use std::sync::Arc;
 
@@ -105,7 +106,7 @@ fn concurrent_logins_resolve_to_the_lower_privilege_and_never_mix() {
 
 #[test]
 fn a_new_incarnation_keeps_what_a_forgotten_one_had_sent() {
-    // The first incarnation wrote 1..=2, peers hold both, and a crash forgot the second.
+    // The first incarnation replicated writes 1 and 2, and then lost write 2 in a crash.
     let base = Register::default().write(dot(1, 1), 10, value("base"));
     let forgotten = base.write(dot(1, 2), 20, value("acknowledged"));
     let reborn = Dot { origin: origin(1, 2), seq: 1 };

@@ -1,4 +1,4 @@
-//! What holds of every session, whatever happened to it.
+//! Property tests for the CRDT laws and invariants that must hold after any history of writes.
 
 mod examples;
 
@@ -32,7 +32,7 @@ fn three(world: &World, picks: &[prop::sample::Index; 3]) -> [Session; 3] {
     std::array::from_fn(|i| picks[i].get(&all).clone())
 }
 
-/// One part of three bodies.
+/// Extracts the same field from the bodies of three sessions, and uses the default value where it is missing.
 fn part<T: Default>(of: &[Session; 3], get: impl Fn(&Body) -> Option<T>) -> [T; 3] {
     std::array::from_fn(|i| of[i].body().and_then(&get).unwrap_or_default())
 }
@@ -138,7 +138,7 @@ proptest! {
         let world = World::run(&history);
         let states = merged(world.states.clone());
         let mut fragments = world.fragments.clone();
-        // Any order will do: fragments need no causal delivery.
+        // Shuffle the fragments, because they must not depend on causal delivery.
         fragments.sort_by_key(|fragment| xxhash_rust::xxh3::xxh3_64_with_seed(&fragment.encode(), order));
         let mut twice = fragments.clone();
         twice.reverse();

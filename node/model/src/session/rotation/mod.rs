@@ -1,7 +1,7 @@
-//! Which of a session's ids is the current one.
+//! Session ID rotation: decides which ID is current, and which replaced IDs are still accepted.
 //!
-//! A [`Register`] of rotations: of those made at the same time exactly one wins, on every
-//! replica the same one.
+//! Rotations are stored in a [`Register`]. Exactly one of several concurrent rotations wins, and every
+//! replica picks the same one.
 
 use std::fmt;
 
@@ -9,52 +9,57 @@ use super::register::{Register, Write};
 use super::secret::SecretHash;
 use super::{Dot, Stamp};
 
-/// Replaced ids that are remembered, the newest first. Older ones pass for ids that never were.
+/// The maximum number of replaced IDs that a session remembers. Older IDs are treated as unknown.
 pub const REPLACED_MAX: usize = 8;
 
-/// How long an id that a rotation replaced may still be accepted at most, in milliseconds.
+/// The longest grace period during which a replaced ID is still accepted, in milliseconds.
 pub const GRACE_MS_MAX: u64 = 600_000;
 
-/// One rotation.
+/// One rotation of a session's ID.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Rotation {
-    /// The new id.
+    /// The hash of the new ID's secret.
     pub secret: SecretHash,
-    /// The last rotation without grace that this one comes after, or is: a login or
-    /// step-up. What comes after a login beats all that had not seen it. Its stamp, unless a clock
-    /// that was wrong gave an earlier one a higher stamp: then it is just above that one.
+    /// The timestamp of the latest rotation without a grace period (a login or step-up) that this rotation is
+    /// or follows.
+    ///
+    /// Concurrent rotations are compared by this field first, so a rotation that has seen a login wins over
+    /// all that have not. If a faulty clock gave an earlier login a higher timestamp, the value is just above
+    /// that timestamp.
     pub cut: Option<Stamp>,
-    /// Until when this id is accepted though another rotation made at the same time won,
-    /// in milliseconds since the Unix epoch; 0 for a rotation without grace.
+    /// The time until which the new ID is accepted if a concurrent rotation wins, in milliseconds since the
+    /// Unix epoch. It is 0 for a rotation without a grace period.
     pub grace_ends_ms: u64,
-    /// Ids before it, the newest first, at most [`REPLACED_MAX`].
+    /// The previous IDs, newest first. There are at most [`REPLACED_IDS_MAX`].
     pub replaced: Vec<Replaced>,
 }
 
-/// An id that was replaced.
+/// A session ID that a rotation has replaced.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Replaced {
-    /// The id.
+    /// The hash of the replaced ID's secret.
     pub secret: SecretHash,
-    /// Until when it is accepted, in milliseconds since the Unix epoch; 0: not any more.
+    /// The end of the ID's grace period, in milliseconds since the Unix epoch. 0 means that the ID is no
+    /// longer accepted.
     pub accepted_until_ms: u64,
 }
 
-/// What an id that is shown is worth.
+/// The result of checking a presented ID against a session's rotations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IdVerdict {
-    /// It is the session's id.
+    /// The ID is the session's current ID.
     Current,
-    /// It was replaced a moment ago and is accepted until its grace ends.
+    /// The ID was replaced, but is accepted until its grace period ends.
     Alias,
-    /// It was replaced.
+    /// The ID was replaced, and is no longer accepted.
     Replaced,
-    /// It is not known here: it never was, or is forgotten, or its rotation has not come yet.
+    /// This replica does not know the ID. It never existed, is too old to be remembered, or comes from a
+    /// rotation that has not arrived yet.
     Unknown,
 }
 
 impl Write<Rotation> {
-    /// Decides between rotations made at the same time.
+    /// Returns the sort key that picks the winner among concurrent rotations. The highest key wins.
     fn rank(&self) -> (Option<Stamp>, Stamp) {
         (self.cut().filter(|_| !crate::injected_bug!(LaterRoutineBeatsLogin)), self.stamp())
     }
@@ -63,7 +68,7 @@ impl Write<Rotation> {
         self.value.as_ref().and_then(|rotation| rotation.cut)
     }
 
-    /// Whether it left no grace, as a login does.
+    /// Returns whether this rotation had no grace period, as with a login.
     #[must_use]
     pub fn is_cut(&self) -> bool {
         self.value.as_ref().is_some_and(|rotation| rotation.grace_ends_ms == 0)
@@ -71,19 +76,19 @@ impl Write<Rotation> {
 }
 
 impl Register<Rotation> {
-    /// The rotation that holds; none if there was none.
+    /// Returns the winning rotation, or `None` if the ID was never rotated.
     #[must_use]
     pub fn current(&self) -> Option<&Write<Rotation>> {
         self.writes().iter().max_by_key(|write| write.rank())
     }
 
-    /// The session's id.
+    /// Returns the secret hash of the session's current ID.
     #[must_use]
     pub fn current_secret(&self) -> SecretHash {
         self.current().and_then(|write| write.value.as_ref()).map_or(SecretHash::FIRST, |it| it.secret)
     }
 
-    /// Judges an id that is shown at `now_ms`, in milliseconds since the Unix epoch.
+    /// Checks whether a presented ID is accepted at `now_ms`, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn judge(&self, shown: &SecretHash, now_ms: u64) -> IdVerdict {
         if *shown == self.current_secret() {
@@ -97,16 +102,21 @@ impl Register<Rotation> {
         }
     }
 
-    /// The register after a rotation that has seen all of this one, and the fragment to send.
+    /// Returns the register after a new rotation that replaces all current ones. The result is also the
+    /// fragment to replicate.
     #[must_use]
     pub fn rotate(&self, dot: Dot, stamp: Stamp, secret: SecretHash, grace_ms: u64, now_ms: u64) -> Self {
         let grace_ends_ms = if grace_ms == 0 { 0 } else { now_ms.saturating_add(grace_ms) };
         let cut = self.current().and_then(Write::cut);
         let cut = if grace_ms == 0 { Some(above(cut, stamp)) } else { cut };
         let mut replaced = vec![Replaced { secret: self.current_secret(), accepted_until_ms: grace_ends_ms }];
+        // The new write supersedes all concurrent rotations, so it must carry over their IDs and grace
+        // periods.
         for earlier in self.known() {
             if replaced.len() < REPLACED_MAX && replaced.iter().all(|it| it.secret != earlier) {
                 let until_ms = self.accepted_until_ms(&earlier).unwrap_or_default();
+                // A rotation without a grace period also ends all earlier grace periods. Otherwise, a
+                // pre-login ID would give access to the logged-in session.
                 let is_accepted =
                     (grace_ms > 0 || crate::injected_bug!(GraceOutlivesLogin)) && now_ms < until_ms;
                 let accepted_until_ms = if is_accepted { until_ms } else { 0 };
@@ -116,10 +126,12 @@ impl Register<Rotation> {
         self.write(dot, stamp.hlc, Some(Rotation { secret, cut, grace_ends_ms, replaced }))
     }
 
-    /// Until when a replaced id is accepted; none if it is not known. What did not see the
-    /// winner's last rotation without grace accepts nothing.
+    /// Returns the end of a replaced ID's grace period, or `None` if the ID is unknown.
+    ///
+    /// A grace period is ignored if it comes from a rotation that had not seen the winner's latest login.
     fn accepted_until_ms(&self, shown: &SecretHash) -> Option<u64> {
         let winner = self.current()?;
+        // The first ID always existed, so it counts as replaced even after it has dropped off the list.
         let mut until_ms = (*shown == SecretHash::FIRST).then_some(0);
         for (write, rotation) in self.writes().iter().filter_map(|it| Some((it, it.value.as_ref()?))) {
             let counts = write.cut() == winner.cut();
@@ -132,7 +144,7 @@ impl Register<Rotation> {
         until_ms
     }
 
-    /// All ids that are known, the likeliest to be shown first.
+    /// Returns the hashes of all known IDs, starting with those that clients are most likely to present.
     fn known(&self) -> Vec<SecretHash> {
         let mut writes: Vec<_> = self.writes().iter().collect();
         writes.sort_by_key(|write| std::cmp::Reverse(write.rank()));
@@ -142,8 +154,10 @@ impl Register<Rotation> {
     }
 }
 
-/// The cut of a rotation without grace: a routine one that has seen the earlier cut alone inherits
-/// that, and must not outrank this one.
+/// Returns the `cut` for a new rotation without a grace period: `stamp`, raised above the `earlier` cut if
+/// necessary.
+///
+/// A concurrent routine rotation inherits the earlier cut, and must not win over the new rotation.
 fn above(earlier: Option<Stamp>, stamp: Stamp) -> Stamp {
     match earlier {
         Some(cut) if cut >= stamp => Stamp { hlc: cut.hlc.saturating_add(1), ..stamp },

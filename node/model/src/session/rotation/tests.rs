@@ -8,7 +8,8 @@ fn hash(number: u8) -> SecretHash {
     SecretHash([number; 16])
 }
 
-/// A rotation by a replica, `after_ms` after the start; `grace_ms` 0 as a login does it.
+/// Returns the register after `replica` rotates the ID at `NOW_MS + after_ms`. A `grace_ms` of 0 simulates a
+/// login.
 fn rotated(
     from: &Register<Rotation>,
     replica: u16,
@@ -68,7 +69,7 @@ fn a_login_beats_a_later_routine_rotation_that_had_not_seen_it() {
     let ids = merged(&login, &routine);
     assert_eq!(judged(&ids, hash(1), 20), IdVerdict::Current);
     assert_eq!([A, hash(2)].map(|id| judged(&ids, id, 20)), [IdVerdict::Replaced; 2]);
-    // Nor does it come back by what follows the login.
+    // The losing ID stays invalid after a further rotation that follows the login.
     let followed = merged(&rotated(&login, 1, 5, 3, 1_000), &routine);
     assert_eq!(judged(&followed, hash(3), 20), IdVerdict::Current);
     assert_eq!(judged(&followed, hash(1), 20), IdVerdict::Alias);

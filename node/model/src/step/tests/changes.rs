@@ -1,4 +1,4 @@
-//! What an update makes of each kind of content.
+//! Tests updates of attributes, counters, sets and logins.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! How a session begins, is kept alive and ends.
+//! Tests the creation, touching, expiry and revocation of a session.
 
 use super::*;
 
@@ -48,7 +48,7 @@ fn a_touch_is_passed_over_up_to_a_twentieth_of_the_idle_time_out() {
     assert_eq!(long.fragment, Some(state.fragment(seen)));
     assert_eq!(long.reply, Reply::Touched { expires_at_ms: T0_MS + after_ms + IDLE_MS });
     assert_eq!(body_of(&long.state).last_seen_ms, T0_MS + after_ms);
-    // The same within an update, which also does not move it unasked.
+    // The same threshold applies to an update, which moves the deadline only if `touch` is set.
     for (touch, after_ms, moved) in [(true, 10_000, false), (true, 10_001, true), (false, 10_001, false)] {
         let changes = Changes { set_attributes: vec![("a".into(), value("1"))], ..Changes::default() };
         let done =
@@ -93,7 +93,7 @@ fn what_is_partial_is_only_ended() {
     for command in [Command::Touch, set("a", "1"), create(Changes::default())] {
         assert_eq!(at(Some(&partial), 2, 1, &command).unwrap_err(), StepError::Partial);
     }
-    // Its last use is not known here, so only the absolute deadline counts.
+    // A partial record does not have the last touch, so only the absolute deadline applies.
     assert!(at(Some(&partial), 2, IDLE_MS, &revoke("logout")).unwrap().state.complete);
     assert_eq!(at(Some(&partial), 2, LIFE_MS, &revoke("late")).unwrap_err(), StepError::Expired);
 }
@@ -108,7 +108,7 @@ fn what_is_not_there_is_not_changed() {
     assert_eq!((nothing.fragment, nothing.state), (None, new()));
 }
 
-/// How long the session lasts once `timeout_ms` was asked for, and whether that was written.
+/// Requests a new idle timeout, and returns the resulting session and whether anything was written.
 fn renewed(state: &Session, after_ms: u64, timeout_ms: u64) -> (Session, bool) {
     let update = Update { idle_timeout_ms: Some(timeout_ms), ..Update::default() };
     let done = at(Some(state), 2 + after_ms, after_ms, &Command::Update(update)).unwrap();
@@ -128,11 +128,12 @@ fn an_idle_time_out_can_be_changed_and_its_repetition_is_coalesced_like_a_touch(
     }
     let long_ms = IDLE_MS * 10;
     let (long, _) = renewed(&state, 0, long_ms);
-    // The share of the time-out that holds now counts, not that of the birth.
+    // The touch threshold is based on the current idle timeout, not the one from creation.
     assert_eq!(renewed(&long, long_ms / TOUCH_SHARE, long_ms), (long.clone(), false));
     assert!(renewed(&long, long_ms / TOUCH_SHARE + 1, long_ms).1);
     assert!(renewed(&long, 1, IDLE_MS).1, "a shorter one holds at once");
-    // An end that stays is nothing new, until the last use is long ago.
+    // A request that keeps the same deadline is not written, unless the last touch is older than the
+    // threshold.
     for (after_ms, is_written) in [(50_000, false), (400_000, true)] {
         let (same_end, was_written) = renewed(&long, after_ms, long_ms - after_ms);
         assert_eq!((same_end.expires_at_ms(), was_written), (long.expires_at_ms(), is_written));

@@ -1,4 +1,4 @@
-//! What is beyond a limit.
+//! Tests that commands which exceed a session limit are rejected.
 
 use super::*;
 

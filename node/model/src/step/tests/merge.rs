@@ -1,4 +1,4 @@
-//! What a state that comes back makes of what is held.
+//! Tests importing an exported session over each kind of existing state.
 
 use super::*;
 
@@ -84,7 +84,8 @@ fn a_session_of_this_cluster_and_one_of_another_are_not_merged() {
     let foreign = own.clone().renamed(&|origin| origin.of_cluster(&[7; 16])).unwrap();
     assert_eq!(at(Some(&own), 4, 3, &brought(&foreign)), Err(StepError::AlreadyExists));
     assert_eq!(at(Some(&foreign), 4, 3, &brought(&own)), Err(StepError::AlreadyExists));
-    // A start of this node that has the same number has made none of it.
+    // The foreign session's dots do not collide with this node's, even with the same replica ID and
+    // incarnation.
     let done = at(None, 1, 3, &brought(&foreign)).unwrap();
     let written = at(Some(&done.state), 1, 4, &set("a", "new")).unwrap().state;
     let mut merged = foreign;

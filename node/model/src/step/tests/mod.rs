@@ -1,4 +1,4 @@
-//! What each command makes of a session: state, fragment and reply, exactly.
+//! Tests the exact state, fragment and reply that each command produces.
 
 mod changes;
 mod lifecycle;
@@ -32,7 +32,7 @@ fn limits() -> SessionLimits {
     SessionLimits { idle_timeout_ms_min: IDLE_MS, ..SessionLimits::default() }
 }
 
-/// Write number `seq` of node 1, `after_ms` after the start.
+/// Applies `command` as write `seq` of replica 1, at `after_ms` milliseconds after `START_MS`.
 fn at(state: Option<&Session>, seq: u64, after_ms: u64, command: &Command) -> Result<Step, StepError> {
     let now_ms = T0_MS + after_ms;
     let limits = limits();
@@ -94,7 +94,8 @@ fn new() -> Session {
     at(None, 1, 0, &create(Changes::default())).unwrap().state
 }
 
-/// The state after a command, having checked that its fragment alone brings a copy there.
+/// Applies an update, and returns the new state and the fragment's body. Asserts that merging the fragment
+/// into a copy of the old state gives the same result.
 fn after(state: &Session, seq: u64, command: &Command) -> (Session, Body) {
     let done = at(Some(state), seq, 1, command).unwrap();
     assert_eq!(done.reply, Reply::Updated);

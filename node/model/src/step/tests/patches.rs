@@ -1,4 +1,4 @@
-//! A patch gives the bytes that `step` and `merge` give.
+//! Tests that patching a record produces the same bytes as a full step or merge.
 
 use proptest::prelude::*;
 
@@ -7,7 +7,7 @@ use crate::session::codec::patch::Patch;
 use crate::session::history::{CREATED_MS, World, history, merged};
 use crate::session::{DecodeLimits, SessionView};
 
-/// The record after a patch, which is the same whether it is copied or changed in place.
+/// Returns the patched record. Asserts that patching a copy and patching in place give the same bytes.
 fn applied(patch: &Patch, record: &Bytes) -> Bytes {
     let before = record.to_vec();
     let copied = patch.apply(record.clone());
@@ -17,7 +17,7 @@ fn applied(patch: &Patch, record: &Bytes) -> Bytes {
     copied
 }
 
-/// What an update makes as a patch, if it is one.
+/// Runs an update on the overwrite fast path. Returns `None` if it needs a full step.
 fn patch_of(record: &Bytes, update: &Update, ctx: &StepContext<'_>) -> Option<Overwrite> {
     let command = Command::Update(update.clone());
     let view = SessionView::open(record, &DecodeLimits::default()).unwrap();

@@ -1,4 +1,4 @@
-//! Another id for a session: which ids are taken, and what concurrent rotations come to.
+//! Tests session ID rotation: which IDs are accepted, and how concurrent rotations converge.
 
 use proptest::prelude::*;
 
@@ -21,7 +21,8 @@ fn rotate(to: u8, grace_ms: u64, changes: Changes) -> Command {
     })
 }
 
-/// Write number `seq` of node 1, `after_ms` after the start, by one of the session's ids.
+/// Applies `command` with the session ID `shown`, as write `seq` of replica 1, at `after_ms` milliseconds
+/// after the start time.
 fn by(
     state: &Session,
     shown: SecretHash,
@@ -125,10 +126,10 @@ fn of_a_part_only_what_is_known_of_the_id_counts() {
     assert!(by(&part, hash(1), 3, 0, &revoke("logout")).is_ok());
 }
 
-/// What happens at one of three replicas.
+/// A random event at one of three replicas.
 #[derive(Clone, Debug)]
 enum Event {
-    /// With grace or without, by one of the ids given out so far.
+    /// Rotates the session ID, with or without a grace period, presenting one of the IDs issued so far.
     Rotate {
         at: usize,
         grace: bool,
@@ -150,7 +151,7 @@ enum Event {
         to: usize,
         fragment: prop::sample::Index,
     },
-    /// Its clock goes far ahead, or comes back.
+    /// Moves the replica's clock far ahead, or back to the correct time.
     Clock {
         at: usize,
         ahead: bool,
@@ -170,7 +171,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
     prop::collection::vec(event, 0..40)
 }
 
-/// Three replicas of one session.
+/// A simulation of one session on three replicas.
 struct World {
     states: Vec<Session>,
     fragments: Vec<Session>,
@@ -178,7 +179,7 @@ struct World {
     seqs: [u64; 3],
     now_ms: u64,
     ids: Vec<SecretHash>,
-    /// The rotations without grace.
+    /// The rotations that had no grace period, as at a login.
     cuts: Vec<Write<Rotation>>,
     written: Vec<String>,
 }
@@ -225,7 +226,8 @@ impl World {
             Event::Deliver { to, fragment } => {
                 let fragment = fragment.get(&self.fragments).clone();
                 for clock in &mut self.clocks {
-                    // A common clock: what is merged lies in the past of every later stamp.
+                    // Synchronize the clocks, so that later timestamps are higher than those of merged
+                    // writes.
                     clock.observe(self.now_ms << 16, self.now_ms, 0).unwrap();
                 }
                 self.states[*to].merge(fragment);
@@ -237,7 +239,8 @@ impl World {
         }
     }
 
-    /// The fragment of what was done; none if it was refused or changed nothing.
+    /// Executes a command on one replica. Returns its fragment, or `None` if it was rejected or changed
+    /// nothing.
     fn execute(&mut self, at: usize, shown: SecretHash, command: &Command) -> Option<Session> {
         let origin = origin(u16::try_from(at).unwrap() + 1);
         let stamp = Stamp { hlc: self.clocks[at].tick(self.now_ms), origin };
@@ -266,8 +269,8 @@ impl World {
         Some(fragment)
     }
 
-    /// A rotation without grace that does not hold, though it had seen all of them that the one
-    /// which holds has seen.
+    /// Returns a login rotation that was wrongly overridden, if there is one. That is a rotation that
+    /// `winner` has not seen, although it had seen every login rotation that `winner` has seen.
     fn lost_cut(&self, holds: Option<&Write<Rotation>>) -> Option<&Write<Rotation>> {
         let has_seen =
             |write: &Write<Rotation>, cut: &Write<Rotation>| covers(&write.clock(), &cut.dot.into());
@@ -280,8 +283,8 @@ impl World {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_048))]
 
-    /// Whatever raced and in whichever order it arrived: one id, everywhere the same one;
-    /// nothing that was written is lost; and an end is an end.
+    /// Checks that all replicas converge on one session ID for any interleaving, that no write is lost, and
+    /// that a revocation always wins.
     #[test]
     fn rotations_end_in_one_id_and_revocations_win(events in events(), order in any::<u64>()) {
         let mut world = World::new();
@@ -303,7 +306,7 @@ proptest! {
         let now_ms = world.now_ms;
         let current = world.ids.iter().filter(|id| body.ids.judge(id, now_ms) == IdVerdict::Current);
         prop_assert_eq!(current.count(), 1);
-        // What had not seen the last login, or what followed it, does not hold.
+        // The winning rotation must be the latest login, or must have seen it.
         prop_assert_eq!(world.lost_cut(body.ids.current()), None);
         for name in &world.written {
             prop_assert!(body.attributes.contains_key(name.as_str()));

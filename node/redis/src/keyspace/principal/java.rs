@@ -1,11 +1,13 @@
-//! PURE. One field among the objects that Java's `ObjectOutputStream` has written, as Spring Session's attributes are.
-//! The constants are those of `java.io.ObjectStreamConstants`.
+//! Extracts the user name from the output of Java's `ObjectOutputStream`, which Spring Session uses for its
+//! attributes. The constants come from `java.io.ObjectStreamConstants`.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::rc::Rc;
 
 use super::{ATTRIBUTES, NAME_KEY, SAML_INDEXES, SAML_NAME, USERNAME};
 
-/// `STREAM_MAGIC` and `STREAM_VERSION`.
+/// The header of every stream: `STREAM_MAGIC` followed by `STREAM_VERSION`.
 pub(super) const MAGIC: &[u8] = &[0xac, 0xed, 0, 5];
 
 const TC_NULL: u8 = 0x70;
@@ -25,9 +27,9 @@ const BASE_WIRE_HANDLE: usize = 0x7e_0000;
 const SC_WRITE_METHOD: u8 = 1;
 const SC_EXTERNALIZABLE: u8 = 4;
 
-/// Objects within objects, and classes above a class.
+/// The maximum depth of nested objects, and of a class hierarchy.
 const DEPTH_MAX: usize = 64;
-/// No session may be configured to hold more.
+/// The maximum size of a stream that is parsed, in bytes. No configuration allows a larger session.
 const STREAM_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy)]
@@ -37,11 +39,12 @@ enum Value {
     Other,
 }
 
-/// What a handle stands for.
+/// The parsed item that a stream handle refers to.
 enum Node<'a> {
     Text(&'a [u8]),
     Class(Rc<Class<'a>>),
-    /// `written` is what its `writeObject` has added to the fields: of a map, keys and values in turn.
+    /// An object instance. `custom_values` contains the values that its `writeObject` method wrote after the
+    /// fields. For a map, these are alternating keys and values.
     Object {
         fields: Vec<(&'a [u8], Value)>,
         written: Vec<Value>,
@@ -53,13 +56,13 @@ enum Node<'a> {
 struct Class<'a> {
     name: &'a [u8],
     flags: u8,
-    /// Type code and name.
+    /// The type code and the name of each field.
     fields: Vec<(u8, &'a [u8])>,
     parent: Option<Rc<Self>>,
 }
 
 impl Class<'_> {
-    /// This class and those above it.
+    /// Iterates over this class and then its superclasses.
     fn lineage(&self) -> impl Iterator<Item = &Self> {
         std::iter::successors(Some(self), |class| class.parent.as_deref())
     }
@@ -70,7 +73,8 @@ struct Stream<'a> {
     nodes: Vec<Node<'a>>,
 }
 
-/// The name at a path of fields; empty if there is none. None if the stream cannot be read.
+/// Extracts the user name by following the field names in `path`. Returns an empty string if there is no
+/// user, and `None` if the stream cannot be parsed.
 pub(super) fn name_at(bytes: &[u8], path: &[String]) -> Option<String> {
     let rest = bytes.strip_prefix(MAGIC).filter(|rest| rest.len() <= STREAM_BYTES_MAX)?;
     let mut stream = Stream { rest, nodes: Vec::new() };
@@ -89,7 +93,7 @@ impl<'a> Stream<'a> {
             TC_OBJECT | TC_ARRAY | TC_CLASS | TC_ENUM => self.class(depth)?,
             _ => None,
         };
-        // A handle is given out after the class, and before the content.
+        // Java assigns an object's handle after its class descriptor, but before its content.
         let handle = self.nodes.len();
         self.nodes.push(Node::Other);
         self.nodes[handle] = match code {
@@ -109,7 +113,8 @@ impl<'a> Stream<'a> {
         Some(Value::Handle(handle))
     }
 
-    /// `Some(None)` for null.
+    /// Reads a class descriptor or a reference to one. Returns `Some(None)` for a null class, and `None` if
+    /// the stream is malformed.
     fn class(&mut self, depth: usize) -> Option<Option<Rc<Class<'a>>>> {
         let value = self.value(depth)?;
         Some(if let Some(Node::Class(class)) = self.node(value) { Some(Rc::clone(class)) } else { None })
@@ -131,6 +136,7 @@ impl<'a> Stream<'a> {
                 }
             }
         }
+        // Skip the class annotations.
         self.written(&mut Vec::new(), depth)?;
         class.parent = self.class(depth)?;
         (class.lineage().count() <= DEPTH_MAX).then_some(class)
@@ -141,6 +147,7 @@ impl<'a> Stream<'a> {
         if class.flags & SC_EXTERNALIZABLE != 0 {
             return self.written(&mut written, depth).map(|()| Node::Other);
         }
+        // Java writes the fields of the topmost superclass first.
         for class in class.lineage().collect::<Vec<_>>().into_iter().rev() {
             for (kind, name) in &class.fields {
                 fields.push((*name, self.typed(*kind, depth)?));
@@ -152,6 +159,7 @@ impl<'a> Stream<'a> {
         Some(Node::Object { fields, written })
     }
 
+    /// Reads up to the next `TC_ENDBLOCKDATA`. Appends objects to `values`, and skips raw block data.
     fn written(&mut self, values: &mut Vec<Value>, depth: usize) -> Option<()> {
         loop {
             match *self.rest.first()? {
@@ -183,7 +191,7 @@ impl<'a> Stream<'a> {
         self.rest.split_off_first().copied()
     }
 
-    /// Big-endian.
+    /// Reads a big-endian unsigned integer that is `bytes` bytes long.
     fn number(&mut self, bytes: usize) -> Option<usize> {
         Some(self.rest.split_off(..bytes)?.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)))
     }
@@ -203,6 +211,7 @@ impl<'a> Stream<'a> {
 
     fn field(&self, object: Value, name: &str) -> Option<Value> {
         let Node::Object { fields, .. } = self.node(object)? else { return None };
+        // Search from the end, so that a subclass's field hides a superclass's field of the same name.
         fields.iter().rfind(|(held, _)| *held == name.as_bytes()).map(|(_, value)| *value)
     }
 
@@ -210,7 +219,7 @@ impl<'a> Stream<'a> {
         let of_saml = || self.field(user, SAML_INDEXES).and(self.field(user, SAML_NAME));
         let name =
             self.field(user, USERNAME).or_else(|| self.oauth_name(user)).or_else(of_saml).unwrap_or(user);
-        // `Integer` and `Long` have their number in this field.
+        // A boxed `Integer` or `Long` stores its number in the `value` field.
         match self.field(name, "value").unwrap_or(name) {
             Value::Number(number) => Some(number.to_string()),
             text => Some(cesu8::from_java_cesu8(self.text(text)?).ok()?.into_owned()),
@@ -219,7 +228,7 @@ impl<'a> Stream<'a> {
 
     fn oauth_name(&self, user: Value) -> Option<Value> {
         let (key, map) = (self.text(self.field(user, NAME_KEY)?)?, self.field(user, ATTRIBUTES)?);
-        // An unmodifiable map has the real one in this field.
+        // `Collections.unmodifiableMap` stores the wrapped map in the field `m`.
         let Node::Object { written, .. } = self.node(self.field(map, "m").unwrap_or(map))? else {
             return None;
         };

@@ -1,8 +1,10 @@
-//! PURE. Finds the name of the user in what a session library writes: text, JSON, a pickle of Python, or serialised
-//! objects of Java.
+//! Extracts the logged-in user's name from a session value. Supports plain text, JSON, Python pickles and
+//! serialized Java objects.
 //!
-//! The last two are walked through here, and no object is built of them: whatever a client sends takes time and memory
-//! in proportion to its length.
+//! Pickles and Java objects are only scanned, and never instantiated. Parsing any input therefore takes time
+//! and memory proportional to its length.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 mod java;
 mod pickle;
@@ -13,16 +15,19 @@ use serde_json::Value;
 
 use super::json::may_be_json;
 
-/// Where a path ends at an object, this field of it has the name, as in Spring Security's `User`.
+/// The field that contains the user name if the path ends at an object, as in Spring Security's `User`.
 const USERNAME: &str = "username";
-/// A user of OAuth or OpenID Connect there has a map of attributes, and the key of the one that is the name.
+/// The attribute map of a Spring Security OAuth or OpenID Connect user. `OAUTH_NAME_KEY_FIELD` says which
+/// attribute contains the user name.
 const ATTRIBUTES: &str = "attributes";
 const NAME_KEY: &str = "nameAttributeKey";
-/// A user of SAML 2 has these two fields. Of other objects `name` may be one that several users have.
+/// The name field of a SAML 2 user. It is used only if `SAML_INDEXES_FIELD` is present too, because in other
+/// objects `name` may not be unique.
 const SAML_NAME: &str = "name";
 const SAML_INDEXES: &str = "sessionIndexes";
 
-/// As [`name_in`] for the field of a hash, which may also be the plain name.
+/// Extracts the user name from a hash field, like [`principal_in_value`]. If `path` is empty, the field may
+/// also contain the name as plain text.
 pub(super) fn name_in_field(bytes: &[u8], path: &[String]) -> Option<String> {
     if path.is_empty() && !bytes.starts_with(java::MAGIC) {
         String::from_utf8(bytes.into()).ok()
@@ -31,10 +36,11 @@ pub(super) fn name_in_field(bytes: &[u8], path: &[String]) -> Option<String> {
     }
 }
 
-/// The user that a value names at a path; empty for nobody. `None` if the value cannot be read.
+/// Extracts the user name at `path` in a serialized value. Returns an empty string if there is no user, and
+/// `None` if the value cannot be parsed.
 pub(super) fn name_in(bytes: &[u8], path: &[String]) -> Option<String> {
     match path {
-        // So Spring removes an attribute.
+        // Spring Session removes an attribute by writing an empty value.
         _ if bytes.is_empty() => Some(String::new()),
         _ if bytes.starts_with(java::MAGIC) => java::name_at(bytes, path),
         [key] if bytes.starts_with(pickle::MAGIC) => pickle::name_at(bytes, key),

@@ -1,12 +1,15 @@
-//! PURE. One value of a dictionary that Python has pickled with protocol 2 to 5, as Django's sessions are. The opcodes are
-//! named as in Python's `pickletools`.
+//! Extracts the user name from a pickled Python dictionary (protocols 2 to 5), which Django uses for its
+//! sessions. Opcode names follow Python's `pickletools`.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeMap;
 
-/// `PROTO`.
+/// The `PROTO` opcode, which starts every pickle of protocol 2 or later.
 pub(super) const MAGIC: &[u8] = &[0x80];
 
-/// More than a value of the largest session has bytes.
+/// The maximum number of opcodes to process. Each opcode takes at least one byte, so this covers the largest
+/// session value.
 const OPCODES_MAX: usize = 1 << 20;
 
 #[derive(Clone, Copy, PartialEq)]
@@ -17,7 +20,8 @@ enum Item<'a> {
     Other,
 }
 
-/// The text or number at a key of the outermost dictionary; empty if there is none. None if the pickle cannot be read.
+/// Returns the string or integer stored under `key` in the top-level dictionary. Returns an empty string if
+/// there is none, and `None` if the pickle cannot be parsed.
 pub(super) fn name_at(mut rest: &[u8], key: &str) -> Option<String> {
     let (mut stack, mut memo, mut found) = (Vec::new(), BTreeMap::new(), Item::Other);
     let rest = &mut rest;
@@ -38,7 +42,8 @@ pub(super) fn name_at(mut rest: &[u8], key: &str) -> Option<String> {
             b's' | b'u' => {
                 let pairs = if opcode == b's' { pop(&mut stack, 2)? } else { pop_marked(&mut stack)? };
                 let pair = pairs.chunks_exact(2).rfind(|pair| pair[0] == Item::Text(key.as_bytes()));
-                // What users have typed may stand in an inner dictionary, and names nobody.
+                // Accept the key only in the top-level dictionary. A nested dictionary may contain user
+                // input, which must not set the principal.
                 found = pair.filter(|_| stack.len() == 1).map_or(found, |pair| pair[1]);
             }
             // APPEND, BUILD, POP
@@ -62,7 +67,8 @@ pub(super) fn name_at(mut rest: &[u8], key: &str) -> Option<String> {
     None
 }
 
-/// What an opcode makes of its argument, or of the top of the stack.
+/// Executes an opcode that pushes one item, and returns that item. Consumes the opcode's argument from
+/// `rest`, or its operands from `stack`.
 fn item<'a>(opcode: u8, rest: &mut &'a [u8], stack: &mut Vec<Item<'a>>) -> Option<Item<'a>> {
     let other = Some(Item::Other);
     match opcode {
@@ -94,7 +100,7 @@ fn item<'a>(opcode: u8, rest: &mut &'a [u8], stack: &mut Vec<Item<'a>>) -> Optio
     }
 }
 
-/// Little-endian.
+/// Reads a little-endian unsigned integer that is `bytes` bytes long.
 fn number(rest: &mut &[u8], bytes: usize) -> Option<usize> {
     Some(rest.split_off(..bytes)?.iter().rfold(0, |number, byte| number << 8 | usize::from(*byte)))
 }
@@ -113,7 +119,7 @@ fn pop<'a>(stack: &mut Vec<Item<'a>>, count: usize) -> Option<Vec<Item<'a>>> {
     Some(stack.split_off(stack.len().checked_sub(count)?))
 }
 
-/// Takes the last mark away, and gives what stood above it.
+/// Pops the topmost mark and all items above it, and returns those items.
 fn pop_marked<'a>(stack: &mut Vec<Item<'a>>) -> Option<Vec<Item<'a>>> {
     let mark = stack.iter().rposition(|item| *item == Item::Mark)?;
     Some(stack.drain(mark..).skip(1).collect())

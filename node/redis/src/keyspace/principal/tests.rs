@@ -1,4 +1,4 @@
-//! Users in the sessions of Django and Spring.
+//! Tests for extracting the user name from Django and Spring sessions.
 
 use proptest::prelude::*;
 use sojourn_service::service::keys::VALUE;
@@ -6,7 +6,7 @@ use sojourn_service::service::keys::VALUE;
 use super::*;
 use crate::rules::Rules;
 
-/// A key, and the attribute that its library writes.
+/// A key name, and the attribute in which the session library stores the user.
 type Place = (&'static str, &'static str);
 
 const DJANGO: Place = (":1:django.contrib.sessions.cache0123456789abcdefghijklmnopqrstuv", VALUE);

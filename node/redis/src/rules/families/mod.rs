@@ -1,29 +1,32 @@
-//! PURE. Finds large key families that look like sessions but have no logout rule.
+//! Finds large key families that look like sessions but have no logout rule.
 //!
-//! A family is a prefix followed by one generated ID. Only prefixes are stored, never a part of an ID.
+//! A *key family* is a set of keys that consist of the same prefix and one generated ID. Only prefixes are
+//! stored, and never any part of an ID.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use super::shape::{contains, is_base64url, is_uuid};
 
-/// The most families that are counted at a time.
+/// The maximum number of key families that are counted at the same time.
 const TRACKED_MAX: usize = 64;
-/// The most families that are reported.
+/// The maximum number of key families that are reported.
 const REPORTED_MAX: usize = 8;
-/// A family is reported once this many of its keys were created.
+/// The minimum number of created keys for a key family to be reported.
 const REPORTED_KEYS_MIN: u64 = 100;
-/// A reported family has at least one in this many of the counted keys. The start of an ID can look like a word by
-/// chance, but no such word is this frequent.
+/// A key family is reported only if it has at least `1 / REPORTED_SHARE_DIVISOR` of all counted keys. This
+/// filters out prefixes that wrongly include the start of an ID that happens to look like a word.
 const REPORTED_SHARE: u64 = 1000;
 const PREFIX_LEN_MAX: usize = 64;
 const ID_LEN_MIN: usize = 16;
 const ID_LEN_MAX: usize = 256;
-/// Words in the prefixes of keys that have generated IDs but are not sessions.
+/// Words in a prefix which indicate that a key is not a session, even though it ends with a generated ID.
 const OTHER_USES: [&[u8]; 6] = [b"lock", b"mutex", b"limit", b"throttle", b":expires:", b":index:"];
 
-/// Counts created keys by prefix, with the Misra-Gries algorithm: counts are exact up to `TRACKED_MAX` families, and
-/// lower bounds beyond that.
+/// Counts created keys by prefix, using the Misra-Gries algorithm. The counts are exact for up to
+/// `TRACKED_FAMILIES_MAX` families, and are lower bounds beyond that.
 #[derive(Debug, Default)]
 pub(crate) struct Families {
     counts: BTreeMap<String, u64>,
@@ -40,6 +43,8 @@ impl Families {
         } else if self.counts.len() < TRACKED_MAX {
             self.counts.insert(prefix.to_owned(), 1);
         } else {
+            // The table is full, so decrement every count instead (Misra-Gries). Rare prefixes drop out, and
+            // frequent ones remain.
             self.counts.retain(|_, count| {
                 *count -= 1;
                 *count > 0
@@ -47,8 +52,8 @@ impl Families {
         }
     }
 
-    /// The prefixes of the large families and how many keys each has created, largest first. The prefix is empty
-    /// for keys that are a bare ID.
+    /// Returns the prefix and the key count of each large family, largest first. The prefix is empty for keys
+    /// that consist only of an ID.
     pub(crate) fn largest(&self) -> Vec<(String, u64)> {
         let threshold = REPORTED_KEYS_MIN.max(self.total / REPORTED_SHARE);
         let large = self.counts.iter().filter(|(_, count)| **count >= threshold);
@@ -59,7 +64,8 @@ impl Families {
     }
 }
 
-/// What precedes the ID, if the key ends in its only ID and nothing suggests another use.
+/// Returns the prefix before the key's ID, if the key looks like a session. Such a key ends with a generated
+/// ID, contains no other ID, and has no word that suggests another use.
 fn session_prefix(name: &[u8]) -> Option<&str> {
     if name.len() > PREFIX_LEN_MAX + ID_LEN_MAX {
         return None;
@@ -84,7 +90,8 @@ fn has_other_use(prefix: &[u8], id: &[u8]) -> bool {
     has_lock_suffix || OTHER_USES.iter().any(|word| contains(lowercase, word))
 }
 
-/// Removes leading words such as `_oauth2_proxy-`. Their separators also occur inside IDs.
+/// Removes leading words, such as `_oauth2_proxy-`, from a key segment. Splitting at `_` and `-` is not
+/// enough, because IDs can contain those characters too.
 fn strip_words(mut segment: &[u8]) -> &[u8] {
     while !is_uuid(segment) {
         let separator = segment.iter().skip(1).position(|byte| matches!(byte, b'_' | b'-'));
@@ -97,7 +104,8 @@ fn strip_words(mut segment: &[u8]) -> &[u8] {
     segment
 }
 
-/// Two or more letters in one case, optionally capitalized or followed by a digit, that are not a hex number.
+/// Returns whether `text` looks like a word instead of part of an ID. A word has at least two letters, is
+/// lowercase, uppercase or capitalized, may end with one digit, and is not a hexadecimal number.
 fn is_word(text: &[u8]) -> bool {
     let letters = match text {
         [letters @ .., b'0'..=b'9'] => letters,

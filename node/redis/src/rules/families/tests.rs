@@ -3,7 +3,7 @@ use super::*;
 const BASE64URL: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
 const HEX: &str = "9f86d081884c7d659a2feaa0c55ad015";
 
-/// A reproducible ID of 32 base64url characters.
+/// Generates a deterministic ID of 32 base64url characters.
 fn id(seed: u64) -> String {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let next = |_| {

@@ -1,4 +1,7 @@
-//! PURE. Argument checks with the coercions and messages of Lua's auxiliary library.
+//! Checks the arguments of library functions, with the same coercions and error messages as Lua's auxiliary
+//! library.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use mlua::{Lua, LuaString, MultiValue, Value};
 
@@ -26,7 +29,8 @@ impl<'a> Arguments<'a> {
     }
 
     pub(super) fn number(&self, position: usize) -> mlua::Result<f64> {
-        // Converting a long string is slow, and a function may get thousands of them.
+        // Check the deadline, because converting a long string is slow and a function may receive thousands
+        // of them.
         limits::check(self.lua)?;
         self.lua.coerce_number(self.value(position))?.ok_or_else(|| self.wrong_type(position, "number"))
     }

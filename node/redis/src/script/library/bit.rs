@@ -1,4 +1,6 @@
-//! PURE. The `bit` library: operations on signed 32-bit integers.
+//! The Lua `bit` library: bitwise operations on signed 32-bit integers.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::ops::{BitAnd, BitOr, BitXor, Not};
 
@@ -45,7 +47,7 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
     Ok(library)
 }
 
-/// Rounds to the nearest integer and keeps the low 32 bits.
+/// Returns the argument at `position`, rounded to the nearest integer and truncated to its low 32 bits.
 fn bits(arguments: &Arguments<'_>, position: usize) -> mlua::Result<i32> {
     Ok(arguments.number(position)?.round_ties_even() as i64 as i32)
 }

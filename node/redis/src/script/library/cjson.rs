@@ -1,4 +1,6 @@
-//! PURE. The `cjson` library. The encoder's output matches Redis's byte for byte.
+//! The Lua `cjson` library. The encoder produces the same bytes as the one in Redis.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::fmt;
 
@@ -11,10 +13,11 @@ use crate::script::limits;
 use crate::script::number::format_general;
 use crate::script::values::as_number;
 
-/// The same limit as serde_json has for decoding.
+/// The maximum nesting depth for encoding, which matches the limit that `serde_json` applies when decoding.
 const DEPTH_MAX: usize = 127;
 const SIGNIFICANT_DIGITS: usize = 14;
-/// Arrays up to this length may have any number of holes. Longer ones must be at least half full.
+/// The maximum length of an array that may have any number of missing elements. Longer arrays must be at
+/// least half full.
 const SPARSE_LENGTH_MAX: usize = 10;
 
 pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
@@ -136,7 +139,7 @@ impl Encoder<'_> {
     }
 }
 
-/// Builds Lua values directly, so that Lua's memory limit covers them.
+/// Decodes JSON directly into Lua values, so that Lua's memory limit applies to the result.
 #[derive(Clone, Copy)]
 struct Decoder<'a>(&'a Lua);
 

@@ -1,4 +1,6 @@
-//! PURE. The `cmsgpack` library: MessagePack.
+//! The Lua `cmsgpack` library, which encodes and decodes MessagePack.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use mlua::{Lua, MultiValue, Table, Value};
 use rmp::{Marker, decode, encode};
@@ -7,7 +9,7 @@ use super::{RESULTS_MAX, array_shape, check_buffer, define};
 use crate::script::failure::located;
 use crate::script::limits;
 
-/// As in Redis, tables that are nested more deeply are encoded as nil.
+/// The maximum nesting depth for encoding. As in Redis, deeper tables are encoded as nil.
 const ENCODED_DEPTH_MAX: usize = 16;
 const DECODED_DEPTH_MAX: usize = 128;
 const TRUNCATED: &str = "Missing bytes in input.";
@@ -39,7 +41,8 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
     Ok(library)
 }
 
-/// Lengths fit in `u32` because of the memory limit.
+/// Appends the MessagePack encoding of `value` to `out`. The casts to `u32` are safe because the memory limit
+/// bounds all lengths.
 fn pack(lua: &Lua, value: &Value, depth: usize, out: &mut Vec<u8>) -> mlua::Result<()> {
     limits::check(lua)?;
     match value {
@@ -80,7 +83,8 @@ struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    /// The marker is checked before each read, so a read can fail only at the end of the input.
+    /// Runs `read` on the remaining input, and reports any failure as truncated input. No other failure is
+    /// possible, because the caller checks the type marker first.
     fn read<T, E>(&mut self, read: impl FnOnce(&mut &'a [u8]) -> Result<T, E>) -> mlua::Result<T> {
         read(&mut self.input).map_err(|_| located(self.lua, TRUNCATED))
     }

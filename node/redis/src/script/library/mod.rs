@@ -17,10 +17,11 @@ use arguments::Arguments;
 pub(super) use random::reset;
 pub(super) use search::create as create_search;
 
-/// Limit on the values that one library function returns: mlua can reference only about 8,000 Lua objects.
+/// The maximum number of values that one library function returns. mlua can reference only about 8,000 Lua
+/// objects at a time.
 const RESULTS_MAX: usize = 4_000;
 
-/// Returns the libraries by their global names.
+/// Creates all libraries, and returns them in a table under their global names.
 pub(super) fn create_all(lua: &Lua) -> mlua::Result<Table> {
     let math: Table = lua.globals().get("math")?;
     random::install(lua, &math)?;
@@ -44,12 +45,14 @@ fn define<R: IntoLuaMulti>(
     library.raw_set(name, function)
 }
 
-/// Checks the size of an encoder's buffer, which Lua's memory limit does not cover.
+/// Fails if an encoder's buffer exceeds the script memory limit. Lua does not track these buffers, because
+/// they are outside its heap.
 fn check_buffer(lua: &Lua, bytes: usize) -> mlua::Result<()> {
     if bytes > MEMORY_BYTES_MAX { Err(failure::located(lua, "not enough memory")) } else { Ok(()) }
 }
 
-/// If all keys are positive integers, returns the highest key and the number of keys.
+/// Returns the highest key and the number of keys in `table`, or `None` unless all keys are positive
+/// integers.
 fn array_shape(lua: &Lua, table: &Table) -> mlua::Result<Option<(usize, usize)>> {
     let mut highest = 0;
     let mut count = 0;

@@ -1,21 +1,23 @@
-//! PURE. The patterns of Lua 5.1 (reference manual, section 5.4.1).
+//! A matcher for Lua 5.1 patterns (reference manual, section 5.4.1).
 //!
-//! Lua's own matcher cannot be interrupted, backtracks exponentially, and overflows the C stack. This one gives the same
-//! results, within limits.
+//! Lua's own matcher cannot be interrupted, can backtrack exponentially, and can overflow the C stack. This
+//! matcher returns the same results, but limits its running time and recursion depth.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::ops::Range;
 
 const CAPTURES_MAX: usize = 32;
-/// As in Lua 5.2 and later.
+/// The maximum recursion depth of the matcher, as in Lua 5.2 and later.
 const DEPTH_MAX: usize = 200;
 const STEPS_PER_CHECK: usize = 4_096;
 
-/// The error is Lua's message.
+/// The index at which a match ends, or `None` if there is no match. The error is Lua's error message.
 type Matched = Result<Option<usize>, &'static str>;
 
 #[derive(Clone)]
 pub(super) enum Capture {
-    /// Its closing parenthesis has not been reached.
+    /// A capture whose closing parenthesis has not been reached yet, with its start index.
     Open(usize),
     Position(usize),
     Text(Range<usize>),
@@ -32,14 +34,14 @@ pub(super) struct Matcher<'a> {
 }
 
 impl<'a> Matcher<'a> {
-    /// Without `may_anchor`, a leading `^` is an ordinary character, as in `gmatch`.
+    /// Creates a matcher. If `may_anchor` is false, a leading `^` is an ordinary character, as in `gmatch`.
     pub(super) fn new(
         text: &'a [u8],
         pattern: &'a [u8],
         may_anchor: bool,
         has_time: &'a dyn Fn() -> bool,
     ) -> Self {
-        // A pattern is a C string.
+        // Lua 5.1 treats a pattern as a C string, so it ends at the first zero byte.
         let pattern = &pattern[..memchr::memchr(0, pattern).unwrap_or(pattern.len())];
         let is_anchored = may_anchor && pattern.starts_with(b"^");
         let pattern = &pattern[usize::from(is_anchored)..];
@@ -50,7 +52,7 @@ impl<'a> Matcher<'a> {
         self.is_anchored
     }
 
-    /// The first match that starts at `from` or later.
+    /// Returns the first match that starts at index `from` or later.
     pub(super) fn search(&mut self, from: usize) -> Result<Option<Range<usize>>, &'static str> {
         let starts = (from..=self.text.len()).take(if self.is_anchored { 1 } else { usize::MAX });
         for start in starts {
@@ -62,6 +64,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
+    /// Counts matching steps, and periodically fails if the script has run out of time.
     pub(super) fn spend(&mut self, steps: usize) -> Result<(), &'static str> {
         self.steps += steps;
         if self.steps >= STEPS_PER_CHECK {
@@ -73,6 +76,7 @@ impl<'a> Matcher<'a> {
         Ok(())
     }
 
+    /// Calls `match_rest` one recursion level deeper, and fails beyond `DEPTH_MAX`.
     fn nested(&mut self, at: usize, item: usize) -> Matched {
         if self.depth == DEPTH_MAX {
             return Err("pattern too complex");
@@ -83,7 +87,8 @@ impl<'a> Matcher<'a> {
         end
     }
 
-    /// Matches the pattern from index `item` against the text from index `at`, and returns where the match ends.
+    /// Matches the pattern from `pattern_index` against the text from `text_index`, and returns the index at
+    /// which the match ends.
     fn match_rest(&mut self, mut at: usize, mut item: usize) -> Matched {
         loop {
             self.spend(1)?;
@@ -124,7 +129,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// The character class that starts at `item`.
+    /// Returns the character class that starts at `pattern_index`.
     fn class(&mut self, item: usize) -> Result<&'a [u8], &'static str> {
         let rest = &self.pattern[item..];
         let length = match rest {
@@ -229,7 +234,8 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// Returns the next item if the set at `item` starts to match at `at`. Both ends of the text count as zero bytes.
+    /// Matches a `%f[set]` frontier: the byte at `text_index` is in the set, and the previous byte is not.
+    /// Both ends of the text count as zero bytes. Returns the pattern index after the set.
     fn frontier(&mut self, at: usize, item: usize) -> Matched {
         let set = self.class(item)?;
         let is_in_set = |byte: Option<&u8>| is_in_class(set, byte.copied().unwrap_or(0));
@@ -252,7 +258,8 @@ fn is_in_set(mut members: &[u8], byte: u8) -> bool {
         let (is_member, rest) = match members {
             [] => return false,
             [b'%', name, rest @ ..] => (is_in_named_class(*name, byte), rest),
-            // A range has taken the character that escaped this one, so Lua reads the closing bracket.
+            // A preceding range has consumed the `%` that escaped this one. Lua then reads the closing
+            // bracket as the escaped character.
             [b'%'] => return byte == b']',
             [first, b'-', last, rest @ ..] => ((*first..=*last).contains(&byte), rest),
             [member, rest @ ..] => (*member == byte, rest),
@@ -264,7 +271,8 @@ fn is_in_set(mut members: &[u8], byte: u8) -> bool {
     }
 }
 
-/// As `<ctype.h>` in the C locale.
+/// Returns whether `byte` is in the class `%name`, as `<ctype.h>` defines it for the C locale. An uppercase
+/// name negates the class.
 fn is_in_named_class(name: u8, byte: u8) -> bool {
     let is_in = match name.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),

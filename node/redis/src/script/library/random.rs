@@ -1,7 +1,7 @@
-//! `math.random` and `math.randomseed`, on the POSIX `lrand48` generator as in Redis.
+//! `math.random` and `math.randomseed`, based on the POSIX `lrand48` generator as in Redis.
 //!
-//! As in Redis 7.0, the sequence starts from a fixed seed and continues from one script to the next. Unlike in Redis,
-//! `math.randomseed` affects only the script that calls it.
+//! As in Redis 7.0, the sequence starts from a fixed seed and continues from one script to the next. Unlike
+//! in Redis, `math.randomseed` affects only the script that calls it.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,7 +18,8 @@ const SEED_LOW_BITS: u64 = 0x330E;
 const DEFAULT_SEED: u64 = 0x1234_ABCD;
 const OUTPUT_MAX: u64 = i32::MAX as u64;
 
-/// Shared by all threads, which come and go. Concurrent scripts may draw the same number.
+/// The generator state for scripts that have not called `math.randomseed`. It is global because script
+/// threads are short-lived. Concurrent scripts may get the same number.
 static UNSEEDED: AtomicU64 = AtomicU64::new(DEFAULT_SEED << 16 | SEED_LOW_BITS);
 
 thread_local! {
@@ -51,7 +52,7 @@ pub(super) fn install(lua: &Lua, math: &Table) -> mlua::Result<()> {
     })
 }
 
-/// Returns a number in `[0, 1)`.
+/// Returns the next pseudorandom number in `[0, 1)`.
 fn next_fraction() -> f64 {
     let previous = SEEDED.get().unwrap_or(UNSEEDED.load(Ordering::Relaxed));
     let state = previous.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & STATE_MASK;

@@ -1,4 +1,6 @@
-//! PURE. The `redis` library, except for `call` and `pcall`, which the interpreter supplies for each run.
+//! The Lua `redis` library, except for `call` and `pcall`, which the interpreter supplies for each run.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use mlua::{Lua, Table, Value};
 
@@ -45,7 +47,7 @@ pub(super) fn create(lua: &Lua) -> mlua::Result<Table> {
         Ok(3) => Err(coded("ERR redis.setresp(3) is not supported")),
         _ => Err(coded("ERR RESP version must be 2 or 3.")),
     })?;
-    // Replication always carries a script's effects, and all of them.
+    // Sojourn always replicates all of a script's effects, so the replication settings change nothing.
     define(lua, &library, "replicate_commands", |_, _| Ok(true))?;
     define(lua, &library, "set_repl", |_, arguments| match arguments.integer(1) {
         Ok(flags) if flags == i64::from(REPL_ALL) => Ok(()),
@@ -68,7 +70,8 @@ fn reply_table(
     }
 }
 
-/// Redis takes the first of several words as the error code, and gives a single word the code `ERR`.
+/// Adds an error code to `message` if it needs one. As in Redis, the first of several words is the code, and
+/// a single word gets the code `ERR`.
 fn with_code(message: &str) -> String {
     let message = message.strip_prefix('-').unwrap_or(message);
     let (code, text) = message.split_once(' ').unwrap_or(("ERR", message));

@@ -1,5 +1,7 @@
-//! The functions of the `string` library that take patterns. Whatever calls back into a script is in `sandbox.lua`, so
-//! that errors pass through unchanged and Rust frames never nest.
+//! The pattern-matching functions of Lua's `string` library.
+//!
+//! The variants that call back into the script are in `sandbox.lua`, so that errors propagate unchanged and
+//! Rust frames never nest.
 
 use std::ops::Range;
 
@@ -10,7 +12,8 @@ use super::{Arguments, check_buffer, define};
 use crate::script::failure::located;
 use crate::script::limits;
 
-/// A pattern without any of these is plain text.
+/// The characters with a special meaning in patterns. A pattern without any of them is searched for as plain
+/// text.
 const SPECIALS: &[u8] = b"^$*+?.([%-";
 
 pub(in crate::script) fn create(lua: &Lua) -> mlua::Result<Table> {
@@ -20,8 +23,9 @@ pub(in crate::script) fn create(lua: &Lua) -> mlua::Result<Table> {
         search(lua, arguments, true, |_, captures| captures.values(true))
     })?;
     define(lua, &library, "gsub", substitute)?;
-    // For `gmatch` and `gsub`. Its fourth argument says whether `^` anchors. The fifth asks for only the first capture:
-    // a replacement table needs no other, so Lua does not report an unfinished one.
+    // `sandbox.lua` builds `gmatch` and `gsub` on `next`. Argument 4 says whether `^` is an anchor. Argument
+    // 5 requests only the first capture: a replacement table uses no other, so Lua does not report an
+    // unfinished later capture.
     define(lua, &library, "next", |lua, arguments| {
         let may_anchor = arguments.value(4) == Value::Boolean(true);
         search(lua, arguments, may_anchor, |found, captures| {
@@ -43,12 +47,13 @@ fn find(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<MultiValue> {
         });
     }
     let from = start_index(arguments, text.len())?;
-    // This takes linear time, unlike Lua's own search.
+    // `memmem` takes linear time, unlike Lua's own search.
     let start = memchr::memmem::find(&text[from..], &pattern).map(|offset| from + offset);
     Ok(start.map_or_else(no_match, |start| with_positions(start..start + pattern.len(), MultiValue::new())))
 }
 
-/// Finds the first match of argument 2 in argument 1, from the position in argument 3.
+/// Searches Lua argument 1 (the text) for argument 2 (the pattern), starting at argument 3. Passes the first
+/// match to `build_results`, or returns nil if there is none.
 fn search(
     lua: &Lua,
     arguments: &Arguments<'_>,
@@ -67,7 +72,7 @@ fn search(
     }
 }
 
-/// `gsub` with a replacement string.
+/// Implements `string.gsub` for a replacement string.
 fn substitute(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<(mlua::LuaString, usize)> {
     let text = arguments.string(1)?.as_bytes();
     let pattern = arguments.string(2)?.as_bytes();
@@ -88,6 +93,7 @@ fn substitute(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<(mlua::LuaSt
         matcher.spend(template.len()).map_err(|error| located(lua, error))?;
         out.extend(&text[copied..found.start]);
         copied = found.end;
+        // Skip one byte after an empty match, or the search would find the same match forever.
         from = found.end + usize::from(found.is_empty());
         count += 1;
         Captures { lua, text: &text, found, captures: &matcher.captures }.expand(&template, &mut out)?;
@@ -96,7 +102,8 @@ fn substitute(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<(mlua::LuaSt
     Ok((lua.create_string(out)?, count))
 }
 
-/// Positions start at 1, and negative ones count from the end.
+/// Converts Lua argument 3, the start position, to a zero-based index. Lua positions start at 1, and negative
+/// positions count from the end.
 fn start_index(arguments: &Arguments<'_>, length: usize) -> mlua::Result<usize> {
     let position = if arguments.value(3).is_nil() { 1 } else { arguments.integer(3)? };
     let index = if position < 0 { position + length as i64 } else { position - 1 };
@@ -113,7 +120,7 @@ fn no_match() -> MultiValue {
     MultiValue::from_vec(vec![Value::Nil])
 }
 
-/// The result of one match.
+/// The range and the captures of one match.
 struct Captures<'a> {
     lua: &'a Lua,
     text: &'a [u8],
@@ -122,7 +129,8 @@ struct Captures<'a> {
 }
 
 impl Captures<'_> {
-    /// The text of a capture, or else its position. A pattern without captures has the whole match as its first.
+    /// Returns capture `index`: `Ok` with its text, or `Err` with the position for a position capture. If the
+    /// pattern has no captures, capture 0 is the whole match.
     fn get(&self, index: usize) -> mlua::Result<Result<&[u8], usize>> {
         match self.captures.get(index) {
             Some(Capture::Text(range)) => Ok(Ok(&self.text[range.clone()])),
@@ -145,11 +153,11 @@ impl Captures<'_> {
         (0..count).map(value).collect()
     }
 
-    /// Appends a replacement string, with `%0` to `%9` filled in.
+    /// Appends `template` to `out`, with `%0` to `%9` replaced by the match and its captures.
     fn expand(&self, template: &[u8], out: &mut Vec<u8>) -> mlua::Result<()> {
         let mut bytes = template.iter().copied();
         while let Some(byte) = bytes.next() {
-            // Lua reads the terminator of the C string after a trailing `%`.
+            // After a trailing `%`, Lua reads the C string's terminating zero byte.
             match (byte == b'%').then(|| bytes.next().unwrap_or(0)) {
                 None => out.push(byte),
                 Some(b'0') => out.extend(&self.text[self.found.clone()]),

@@ -1,4 +1,7 @@
-//! PURE. The `struct` library: packs values into binary records. The alignment option `!` is not supported.
+//! The Lua `struct` library, which packs values into binary records. The alignment option `!` is not
+//! supported.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use mlua::{Lua, MultiValue, Table, Value};
 
@@ -26,9 +29,9 @@ enum Kind {
     Unsigned,
     Float,
     Padding,
-    /// A string of fixed size. Size 0 means the whole string, or when unpacking, the previous value's number of bytes.
+    /// A fixed-size string. Size 0 means the whole string when packing. When unpacking, it means that the
+    /// previous value is the length.
     Chars,
-    /// A string that ends with a zero byte.
     Terminated,
 }
 
@@ -132,7 +135,8 @@ fn pack(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<Vec<u8>> {
     Ok(out)
 }
 
-/// Returns the values, followed by the position of the first unread byte.
+/// Implements `struct.unpack`. Returns the unpacked values, followed by the position of the first unread
+/// byte.
 fn unpack(lua: &Lua, arguments: &Arguments<'_>) -> mlua::Result<MultiValue> {
     let data = arguments.string(2)?.as_bytes();
     let start = if arguments.value(3).is_nil() { 1 } else { arguments.integer(3)? };

@@ -1,20 +1,20 @@
-//! PURE. How this node's wall clock stands among those of all nodes.
+//! Detects clock skew by comparing this node's wall clock with those of its peers.
 //!
-//! Each heartbeat tells the sender's wall clock. Half of the measured round trip
-//! later it arrives here, which gives the peer's clock to within that half
-//! (Cristian, "Probabilistic clock synchronization", 1989; it is also what NTP's
-//! four timestamps give, RFC 5905 section 8). The error is counted in favour of
-//! the own clock: only what lies beyond it is an offset.
+//! Each heartbeat carries the sender's wall clock, and arrives about half a round trip later. This gives the
+//! peer's clock to within half the round-trip time (Cristian, "Probabilistic clock synchronization", 1989;
+//! NTP's four timestamps give the same, see RFC 5905 section 8). The uncertainty counts in favor of the local
+//! clock: only the difference beyond it is an offset.
 //!
-//! The middle of all clocks, the own one included, is taken to be right if a
-//! majority of them is within the permitted offset of it (the idea of Marzullo's
-//! intersection, "Maintaining the Time in a Distributed System", 1983). Without
-//! such a majority what the last one said still holds, carried on by the monotonic
-//! clock, so that a node notices its own jump even while it is alone. A node that
-//! has just started and has peers waits for a majority for a while; one that never
-//! heard any goes on after that, since it may be the last one of its region. It
-//! waits on if its clock cannot be right: if it is behind what its own disk names,
-//! so that it went back while the node was away, or if it has jumped since the start.
+//! The median of all clocks, including the local one, is trusted if a majority of the clocks is within the
+//! permitted offset of it (the idea of Marzullo's intersection, "Maintaining the Time in a Distributed
+//! System", 1983). Without a majority, the node extrapolates the last agreed time with its monotonic clock.
+//! It can therefore detect a jump of its own clock even while it is isolated.
+//!
+//! A starting node that has peers waits a limited time for a majority. It then proceeds without one, because
+//! it may be the last node in its region. It keeps waiting only if its clock is provably wrong: the clock has
+//! jumped since startup, or is behind a timestamp on the node's own disk.
+//!
+//! This module is pure: it reads no clock itself, and uses no randomness or I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,57 +23,58 @@ use sojourn_base::env::Now;
 use sojourn_model::session::ReplicaId;
 use sojourn_storage::engine::{ClockState, ClockVerdict};
 
-/// What a node knows of wall clocks before it has heard any other.
+/// The limits against which a node checks its wall clock, known before it has contacted any peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockBounds {
-    /// How far clocks may differ, in milliseconds.
+    /// The maximum permitted offset between clocks, in milliseconds.
     pub offset_max_ms: u64,
-    /// The latest wall clock that the own disk names, of the time before this start,
-    /// in milliseconds; 0 if it names none.
+    /// The latest wall-clock time recorded on this node's disk before startup, in milliseconds since the Unix
+    /// epoch. 0 if the disk has none.
     pub wall_ms_min: u64,
 }
 
-/// How long a clock that was off must stay within the limit before it is trusted
-/// again, unless it is well within.
+/// How long a skewed clock must stay within the offset limit before it is trusted again. A clock that comes
+/// well within the limit is trusted immediately.
 const PROBATION: Duration = Duration::from_secs(10);
 
-/// A peer's clock.
+/// An estimate of a peer's wall clock, derived from its last heartbeat.
 #[derive(Clone, Copy)]
 struct Estimate {
-    /// Its wall clock less this node's monotonic one, in milliseconds.
+    /// The peer's wall clock minus this node's monotonic clock, in milliseconds.
     ahead_ms: i64,
-    /// How far that may be wrong either way.
+    /// The maximum error of the estimate in either direction, in milliseconds.
     error_ms: i64,
     at: Duration,
 }
 
-/// Where the middle of all clocks is.
+/// The median of all nodes' clocks, relative to the local clock.
 struct Middle {
-    /// How far ahead of the own clock, in milliseconds.
+    /// How far the median is ahead of the local clock, in milliseconds.
     ahead_ms: i64,
-    /// Most clocks are within the permitted offset of it.
+    /// Whether a majority of the clocks is within the permitted offset of the median.
     has_majority: bool,
-    /// How far ahead of the own clock the one is that differs most.
+    /// The offset of the clock that differs most from the local clock, in milliseconds. Positive if that
+    /// clock is ahead.
     farthest_ms: i64,
 }
 
-/// Compares clocks.
+/// Compares the local wall clock with the peers' clocks, and decides whether it can be trusted.
 pub(super) struct ClockWatch {
     bounds: ClockBounds,
     age_max: Duration,
     waits_until: Duration,
     estimates: BTreeMap<ReplicaId, Estimate>,
-    /// What [`Now::wall_less_monotonic_ms`] was at the start.
+    /// The value of [`Now::wall_less_monotonic_ms`] at startup.
     first_ms: i64,
-    /// What it should be by the last majority.
+    /// The correct value of wall clock minus monotonic clock according to the last majority, in milliseconds.
     agreed_ms: Option<i64>,
-    /// Since when the own clock is within the limit, though its last verdict was that it is off.
+    /// When the local clock returned to within the offset limit, if it is still marked as skewed.
     within_since: Option<Duration>,
     verdict: ClockVerdict,
 }
 
 impl ClockWatch {
-    /// A peer not heard of for `age_max` is left out. A first majority is waited for
+    /// Creates a monitor that discards peer estimates older than `age_max`, and waits for a first majority
     /// until `waits_until`.
     pub(super) fn new(bounds: ClockBounds, age_max: Duration, waits_until: Duration, now: Now) -> Self {
         let (estimates, verdict) = (BTreeMap::new(), ClockVerdict::default());
@@ -82,12 +83,12 @@ impl ClockWatch {
         Self { bounds, age_max, waits_until, estimates, first_ms, agreed_ms, within_since, verdict }
     }
 
-    /// What was judged last.
+    /// Returns the verdict of the last evaluation.
     pub(super) fn verdict(&self) -> ClockVerdict {
         self.verdict
     }
 
-    /// A peer's wall clock came in with a heartbeat.
+    /// Updates the estimate of a peer's clock from the wall-clock time in its heartbeat.
     pub(super) fn heard(&mut self, peer: ReplicaId, wall_ms: u64, round_trip: Duration, now: Now) {
         let half = round_trip / 2;
         let sent = Now { monotonic: now.monotonic.saturating_sub(half), wall_ms };
@@ -96,13 +97,13 @@ impl ClockWatch {
         self.estimates.insert(peer, estimate);
     }
 
-    /// Keeps only these peers.
+    /// Discards the clock estimates of all nodes for which `is_peer` returns `false`.
     pub(super) fn retain(&mut self, is_peer: impl Fn(ReplicaId) -> bool) {
         self.estimates.retain(|peer, _| is_peer(*peer));
     }
 
-    /// Judges the own clock; the verdict if it is not the last one. The only node
-    /// of a cluster has nobody to agree with and forgets what others said.
+    /// Evaluates the local clock, and returns the new verdict if it has changed. The only node of a cluster
+    /// has no peers to compare with, so it discards any earlier agreement.
     pub(super) fn judge(&mut self, now: Now, is_only_node: bool) -> Option<ClockVerdict> {
         self.estimates.retain(|_, estimate| now.monotonic.saturating_sub(estimate.at) <= self.age_max);
         let own_ms = now.wall_less_monotonic_ms();
@@ -126,13 +127,14 @@ impl ClockWatch {
         (std::mem::replace(&mut self.verdict, verdict) != verdict).then_some(verdict)
     }
 
-    /// The middle of all clocks; of the middle two of an even number the one nearer
-    /// to the own clock.
+    /// Returns the median of all clocks, or `None` if there are no peer estimates. For an even number of
+    /// clocks, picks whichever of the middle two is closer to the local clock.
     fn middle(&self, own_ms: i64) -> Option<Middle> {
         if self.estimates.is_empty() {
             return None;
         }
         let ahead = self.estimates.values().map(|estimate| estimate.ahead_of(own_ms));
+        // The offsets are relative to the local clock, which therefore takes part as 0.
         let mut all: Vec<i64> = ahead.chain([0]).collect();
         all.sort_unstable();
         let (low, high) = (*all.get((all.len() - 1) / 2)?, *all.get(all.len() / 2)?);
@@ -143,8 +145,9 @@ impl ClockWatch {
         Some(Middle { ahead_ms, has_majority, farthest_ms })
     }
 
-    /// What the last majority said, where there is none now. `disputed_ms` is how far
-    /// ahead the clock is that differs most from the own one.
+    /// Evaluates the local clock against the last agreed time, or the startup time, because there is no
+    /// majority now. `disputed_ms` is the offset of the peer clock that differs most, if any peer has
+    /// reported its clock.
     fn remembered(&self, disputed_ms: Option<i64>, now: Now) -> ClockVerdict {
         let expected_ms = self.agreed_ms.unwrap_or(self.first_ms);
         let since_ms = now.wall_less_monotonic_ms().saturating_sub(expected_ms);
@@ -161,13 +164,14 @@ impl ClockWatch {
         ClockVerdict { state, offset_ms, expected_ms: Some(expected_ms) }
     }
 
-    /// The disk names a time that a permitted clock has reached by now.
+    /// Returns whether `wall_ms` is behind the latest time recorded on disk by more than the permitted
+    /// offset.
     fn went_back(&self, wall_ms: u64) -> bool {
         wall_ms.saturating_add(self.bounds.offset_max_ms) < self.bounds.wall_ms_min
     }
 
-    /// A clock that is off must come well within the limit, or stay within it for a
-    /// while, before it is trusted again: so it does not flap.
+    /// Returns the offset limit that currently applies, in milliseconds. To prevent flapping, a skewed clock
+    /// has a 25% tighter limit until its probation period is over.
     fn limit_ms(&self, now: Duration) -> u64 {
         let is_proven = self.within_since.is_some_and(|since| now.saturating_sub(since) >= PROBATION);
         let offset_max_ms = self.bounds.offset_max_ms;
@@ -183,7 +187,8 @@ impl ClockWatch {
 }
 
 impl Estimate {
-    /// How far it is ahead for certain; 0 if it may be equal.
+    /// Returns how far the peer's clock is ahead of the local one after subtracting the measurement error, in
+    /// milliseconds. Negative if it is behind, and 0 if the clocks may be equal.
     fn ahead_of(&self, own_ms: i64) -> i64 {
         let ahead_ms = self.ahead_ms.saturating_sub(own_ms);
         let certain_ms = ahead_ms.saturating_abs().saturating_sub(self.error_ms).max(0);

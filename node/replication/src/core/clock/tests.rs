@@ -10,7 +10,7 @@ fn now(now_ms: i64, offset_ms: i64) -> Now {
     Now { monotonic: Duration::from_millis(now_ms.unsigned_abs()), wall_ms: wall_ms.unsigned_abs() }
 }
 
-/// A node's watch, its clock, and true time.
+/// A simulated node: a clock monitor, the node's clock offset, and the true elapsed time.
 struct Node {
     watch: ClockWatch,
     offset_ms: i64,
@@ -18,7 +18,7 @@ struct Node {
 }
 
 impl Node {
-    /// A node whose clock is so far ahead of true time.
+    /// Creates a node whose clock is `offset_ms` ahead of the true time.
     fn new(offset_ms: i64) -> Self {
         Self::start(BOUNDS, Duration::ZERO, offset_ms)
     }
@@ -37,7 +37,8 @@ impl Node {
         self.watch.verdict
     }
 
-    /// Half a second later beats arrive from peers whose clocks are so far ahead of true time.
+    /// Advances the time by 500 ms and delivers one heartbeat per peer. `peers_ms` gives each peer's offset
+    /// from the true time.
     fn hear_over(&mut self, peers_ms: &[i64], round_trip_ms: i64) -> ClockVerdict {
         self.now_ms += 500;
         for (peer, peer_ms) in (2..).zip(peers_ms) {
@@ -52,7 +53,7 @@ impl Node {
         self.hear_over(peers_ms, 2)
     }
 
-    /// Nothing arrives any more, for longer than anything heard is believed.
+    /// Advances the time without heartbeats until all peer estimates have expired, and returns the verdict.
     fn cut_off(&mut self) -> ClockVerdict {
         self.now_ms += 10_000;
         self.judge()

@@ -1,4 +1,6 @@
-//! PURE. The entries that one peer has reported and that this node still lacks.
+//! Tracks the entries that one peer has reported and that this node still lacks.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::time::Duration;
 
@@ -8,22 +10,23 @@ use sojourn_model::session::{Dot, Partition};
 use crate::core::Held;
 use crate::vectors::PartitionVectors;
 
-/// What a peer had at one moment.
+/// A snapshot of a peer's version vectors, which this node must catch up to.
 pub(super) struct Target {
     pub(super) vectors: PartitionVectors,
-    /// When this node learned of it.
+    /// When this node learned that it lacks these entries.
     pub(super) noticed_at: Duration,
-    /// The missing entries are not older than this.
+    /// The earliest time at which the missing entries can have been written.
     pub(super) written_after: Duration,
-    /// A returning node must reach it before it serves.
+    /// Whether a recovering node must reach this target before it serves.
     pub(super) is_initial: bool,
 }
 
-/// The oldest target stays fixed, so that it can be reached under constant writes. All later ones are merged.
+/// The catch-up targets for one peer. The oldest target stays fixed, so that it can be reached even under
+/// constant writes. All later targets are merged into one.
 pub(super) struct Backlog {
     pub(super) oldest: Target,
     newer: Option<Target>,
-    /// Entries that `oldest` lacked at the last tick.
+    /// The number of entries of `oldest_target` that were missing at the last tick.
     lacked: u64,
     stalled_for: Duration,
 }
@@ -38,6 +41,7 @@ impl Backlog {
             self.newer = Some(target);
             return;
         };
+        // The merged target keeps its earlier timestamps, so the lag is never underestimated.
         newer.is_initial |= target.is_initial;
         for (partition, vector) in target.vectors {
             newer.vectors.entry(partition).or_default().merge(vector);
@@ -48,8 +52,8 @@ impl Backlog {
         self.oldest.is_initial || self.newer.as_ref().is_some_and(|newer| newer.is_initial)
     }
 
-    /// Drops what has arrived, and returns whether anything is left. Stops at the first partition that is still behind,
-    /// because this runs after every batch.
+    /// Drops the targets that this node has reached, and returns whether any remain. Stops at the first
+    /// partition that is still behind, because this runs after every batch.
     pub(super) fn advance(&mut self, held: &dyn Held) -> bool {
         loop {
             while let Some(first) = self.oldest.vectors.first_entry() {
@@ -70,7 +74,8 @@ impl Backlog {
         each.fold(0, u64::saturating_add)
     }
 
-    /// Returns how long the oldest target has made no progress. `idle` has passed since the last call.
+    /// Updates and returns how long the oldest target has made no progress. `elapsed` is the time to add if
+    /// nothing has arrived since the last call.
     pub(super) fn measure(&mut self, held: &dyn Held, idle: Duration) -> Duration {
         let lacking = self.lacking(held);
         let has_advanced = lacking < std::mem::replace(&mut self.lacked, lacking);

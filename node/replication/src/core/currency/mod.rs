@@ -1,15 +1,20 @@
-//! PURE. Decides whether this node's own state is current enough to be served.
+//! Decides whether this node's local data is up to date enough to serve.
 //!
-//! A node serves from its own state until [`Core::current_until`], which each tick extends. It stops:
+//! A node serves its local data until [`Core::serving_deadline`], which each tick extends. It does not serve:
 //!
-//! - **after a start or a pause**, until it has what each reachable peer had when their link opened. Peers that do not
-//!   connect in time are left out, so a partitioned region still serves;
-//! - **when it falls behind**: it has known for [`LAG_MAX`] that it lacks writes of a neighbor.
+//! - **after a start or a pause**, until it has every entry that each reachable peer had when their link
+//!   opened. Peers that do not connect in time are ignored, so a partitioned region still serves;
+//! - **when it falls behind**, which means that it has known for [`LAG_MAX`] that it lacks writes of a
+//!   neighbor.
 //!
-//! A paused process has not extended the time, so it serves nothing stale even before its timers run.
+//! A paused process cannot extend the deadline, so it serves nothing stale after resuming, even before its
+//! timers run.
 //!
-//! Some missing entries never arrive, for example because their timestamps are too far ahead. All replicas then lack
-//! them alike, and waiting would take the region down. So entries that make no progress are abandoned.
+//! Some missing entries never arrive, for example because their timestamps are too far in the future. All
+//! replicas then lack the same entries, and waiting would take the whole region down. The node therefore
+//! stops waiting for entries that make no progress.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 mod backlog;
 #[cfg(test)]
@@ -25,31 +30,34 @@ use super::{CloseReason, Context, Core, Effect, Held, Message, dialled_within, s
 use crate::config::ReplicationConfig;
 use crate::vectors::PartitionVectors;
 
-/// How long a node may know that it lacks a neighbor's writes before it stops serving from its own state.
+/// How long a node may keep serving its local data after it learns that it lacks a neighbor's writes.
 pub(super) const LAG_MAX: Duration = Duration::from_secs(1);
 
-/// Entries that make no progress for this long are no longer awaited.
+/// How long a backlog may make no progress before the node stops waiting for its entries.
 const STALL_MAX: Duration = Duration::from_secs(5);
 
-/// Shorter pauses are ordinary scheduling delays, whatever the heartbeat settings are.
+/// The shortest delay between ticks that counts as a process pause, regardless of the heartbeat settings.
+/// Shorter delays are ordinary scheduling noise.
 const PAUSE_MIN: Duration = Duration::from_secs(2);
 
+/// The state from which this node's serving deadline is computed.
 pub(super) struct Currency {
     returning: Option<Returning>,
     ticked_at: Duration,
-    /// Only of peers whose entries this node is known to lack.
+    /// The entries that this node is known to lack, by the peer that reported them.
     backlogs: BTreeMap<ReplicaId, Backlog>,
-    /// For each abandoned range, its next sequence number. The range is awaited again once that entry arrives.
+    /// The first missing sequence number of each range that this node has stopped waiting for. Once that
+    /// entry arrives, the node waits for the origin's entries again.
     abandoned: BTreeMap<(Partition, Origin), u64>,
-    /// As last reported by [`Effect::Current`].
+    /// The deadline that was last emitted in [`Effect::SetServingDeadline`].
     reported_until: Option<Duration>,
 }
 
-/// The state after a start or a pause.
+/// The phase after a start or a pause, during which the node catches up and does not serve.
 struct Returning {
-    /// Until then peers without a link are awaited.
+    /// The time at which the node stops waiting for peers that have not connected.
     until: Duration,
-    /// Peers that have sent their vectors.
+    /// The peers that have sent their version vectors since the recovery began.
     reported: BTreeSet<ReplicaId>,
 }
 
@@ -66,7 +74,7 @@ impl Currency {
 }
 
 impl Core {
-    /// Until when this node may serve from its own state, on the monotonic clock.
+    /// Returns the monotonic time until which this node may serve its local data.
     #[must_use]
     pub fn current_until(&self) -> Duration {
         if self.peers.is_empty() || sojourn_model::injected_bug!(ReturningNodeServesEarly) {
@@ -75,13 +83,17 @@ impl Core {
         if self.currency.returning.is_some() {
             return Duration::ZERO;
         }
+        // Only a neighbor's backlog limits the deadline. Lag behind other regions is reported by
+        // `replication_lag` instead.
         let local = self.currency.backlogs.iter().filter(|(peer, _)| self.topology.is_neighbor(**peer));
         local.map(|(_, backlog)| backlog.oldest.noticed_at + LAG_MAX).fold(self.awake_until(), Duration::min)
     }
 
-    /// How old the writes may be that this node lacks, for load balancers that choose between regions.
+    /// Returns how old the writes that this node lacks may be. Load balancers use this to choose between
+    /// regions.
     ///
-    /// Unreachable regions count only if they are the majority. Otherwise one failed region would make all others fail.
+    /// Unreachable regions count only if they are the majority. Otherwise, one failed region would make all
+    /// other regions look unhealthy.
     #[must_use]
     pub fn lag(&self, now: Duration) -> Duration {
         let mut heard_at = BTreeMap::from([(self.topology.region(), now)]);
@@ -93,16 +105,20 @@ impl Core {
         }
         let mut heard_at: Vec<Duration> = heard_at.into_values().collect();
         heard_at.sort_unstable();
+        // The upper median is in the past only if more than half of the regions are unreachable.
         let half_heard_at = heard_at.get(heard_at.len() / 2).copied().unwrap_or(now);
         let missing_since = self.currency.backlogs.values().map(|backlog| backlog.oldest.written_after);
         now.saturating_sub(missing_since.fold(half_heard_at, Duration::min))
     }
 
+    /// Returns the time by which the next tick must run. If it runs later, the process is considered to have
+    /// been paused.
     fn awake_until(&self) -> Duration {
         self.currency.ticked_at + silence_max(&self.config).max(PAUSE_MIN)
     }
 
-    /// After a pause, whatever waits in the links is old. New links begin with the peers' current vectors.
+    /// Closes all links and restarts recovery if the process was paused. Messages that were queued during the
+    /// pause are stale, whereas new links start with the peers' current version vectors.
     pub(super) fn notice_pause(&mut self, context: &mut Context<'_>) {
         if context.now < self.awake_until() {
             return;
@@ -116,13 +132,14 @@ impl Core {
         self.currency = Currency { reported_until, ..Currency::new(&self.config, context.now) };
     }
 
-    /// A peer has sent the first vectors of a link.
+    /// Records the first version vectors that a peer sent on a link as a target to catch up to.
     pub(super) fn await_vectors(
         &mut self,
         from: ReplicaId,
         theirs: &PartitionVectors,
         context: &Context<'_>,
     ) {
+        // The missing writes are assumed to date from the end of the previous link to this peer.
         let written_after = self.peers.get(&from).map_or(context.now, |peer| peer.last_heard);
         let is_initial = self.currency.returning.is_some();
         if let Some(returning) = &mut self.currency.returning {
@@ -132,7 +149,8 @@ impl Core {
         self.add_target(from, target, context.held);
     }
 
-    /// A peer reports its highest entries. Only its own count: it can feed those, whereas others may lie beyond a gap.
+    /// Records a peer's latest writes as a target to catch up to. Only the peer's own writes count, because
+    /// it can always send those, whereas entries of other origins may lie beyond a gap.
     pub(super) fn await_own_writes(
         &mut self,
         from: ReplicaId,
@@ -164,23 +182,27 @@ impl Core {
         }
     }
 
-    /// A peer that is gone cannot feed this node. A returning node keeps waiting, since the link may only have been reset.
+    /// Drops the backlog of a disconnected peer, which can no longer send the entries. A recovering node
+    /// keeps the backlog, because the link may only have been reset.
     pub(super) fn stop_awaiting(&mut self, peer: ReplicaId) {
         if self.currency.returning.is_none() {
             self.currency.backlogs.remove(&peer);
         }
     }
 
-    /// Extends the time, and pulls or abandons the entries that have not advanced since the last tick.
+    /// Extends the serving deadline. Requests stalled entries from their peers again, and abandons those that
+    /// have been stalled for too long.
     pub(super) fn tick_currency(&mut self, context: &mut Context<'_>) {
         let elapsed =
             context.now.saturating_sub(std::mem::replace(&mut self.currency.ticked_at, context.now));
         let held = context.held;
         let me = self.topology.me().replica;
-        // A transfer shows no progress until it ends. It has a timeout of its own.
+        // A transfer shows no progress until it ends, so that time does not count as a stall. Transfers have
+        // their own timeout.
         let idle = if self.transfers.is_empty() { elapsed } else { Duration::ZERO };
         let deferred = held.deferred_origins();
         let Currency { backlogs, abandoned, .. } = &mut self.currency;
+        // Once the first entry of an abandoned range has arrived, its origin is making progress again.
         abandoned.retain(|(partition, origin), seq| {
             held.lacking(*partition, &Dot { origin: *origin, seq: *seq }.into()) > 0
         });
@@ -199,14 +221,16 @@ impl Core {
                 stalled.push(*peer);
             }
         }
-        // Gossip picks random peers, so in a large cluster it would not ask this one in time.
+        // Send this node's vectors to the stalled peers directly. Gossip picks random peers, so it would be
+        // too slow in a large cluster.
         for peer in stalled.into_iter().filter(|peer| self.is_connected(*peer)) {
             let vectors = self.shared_vectors(peer, held);
             context.send(peer, Message::Vectors { vectors, reply_wanted: false });
         }
     }
 
-    /// Runs after each event.
+    /// Drops the backlogs that have been caught up, and emits the serving deadline if it has changed. Runs
+    /// after every event.
     pub(super) fn review_currency(&mut self, context: &mut Context<'_>) {
         self.currency.backlogs.retain(|_, backlog| backlog.advance(context.held));
         self.end_return(context.now);
@@ -232,7 +256,7 @@ impl Core {
         }
     }
 
-    /// How many entries this node knows that it lacks, counted for the peer that is furthest ahead.
+    /// Returns how many entries this node is known to lack, relative to the peer that is furthest ahead.
     #[must_use]
     pub fn missing_entries(&self, held: &dyn Held) -> u64 {
         self.currency.backlogs.values().map(|backlog| backlog.lacking(held)).max().unwrap_or(0)

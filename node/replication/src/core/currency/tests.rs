@@ -19,7 +19,8 @@ fn connected(regions: &[u16]) -> Net {
     net
 }
 
-/// Delivers everything, and checks after each message that the node serves only once it has all writes.
+/// Connects all nodes and delivers all messages. After each message, asserts that the node serves only if it
+/// has all writes.
 fn serves_only_when_complete(net: &mut Net, at: u16) {
     net.connect_all();
     while net.deliver_one() {

@@ -1,14 +1,12 @@
-//! Comparing digests, so that what no version vector names is repaired as well.
+//! Compares record digests, to repair differences that version vectors do not reveal.
 //!
-//! Records also change without an entry of the log: by a transfer that ends early, or
-//! by a read of several replicas. Is the peer that they came from lost before its
-//! entries have arrived, then the vectors of the others agree and their records do not.
-//! So peers whose vectors agree compare the digests of what they hold. Where two differ
-//! again and again, the partition is transferred; the other side does the same, and both
-//! come to hold what either held.
+//! Records can change without a log entry, through an incomplete transfer or a quorum read. If the source
+//! replica is lost before its entries arrive, the remaining replicas have equal version vectors but different
+//! records. Peers with equal vectors therefore also compare digests. If a partition's digests keep differing,
+//! each peer requests a transfer from the other, so both end up with the merged records.
 //!
-//! Replicas remove what is over when their clocks say so, which looks the same for a
-//! moment. A transfer that changed nothing doubles the wait before the next one.
+//! Digests also differ briefly because each replica deletes expired records by its own clock. A transfer that
+//! changes nothing therefore doubles the delay before the next one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,36 +16,38 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::{Context, Core, Hashes, Held, Message};
 
-/// Digests by partition.
+/// The digest of each partition's records.
 pub(crate) type PartitionDigests = BTreeMap<Partition, u128>;
 
-/// For so many `gossip_stall_ms` a difference is left to what is on its way.
+/// How long a digest mismatch must last before it is repaired, in multiples of `gossip_stall_ms`. Until then,
+/// in-flight entries may still resolve it.
 const STALLS_MIN: u32 = 5;
 
-/// So often in a row it must have been seen.
+/// How many consecutive comparisons must find a mismatch before it is repaired.
 const SEEN_MIN: u32 = 3;
 
-/// The wait is doubled at most so often: to 85 minutes by default.
+/// The maximum number of times that the repair delay is doubled. With default settings, this caps the delay
+/// at 85 minutes.
 const DOUBLINGS_MAX: u32 = 10;
 
-/// A partition of which a peer holds other records, though the vectors agree.
+/// A partition whose digest differs from a peer's although the version vectors are equal.
 #[derive(Clone, Copy)]
 pub(super) struct Difference {
     since: Duration,
     seen: u32,
 }
 
-/// What came of earlier repairs of a partition.
+/// The state of a partition's current repair, and the backoff from earlier repairs.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Repair {
-    /// The digest when a transfer was asked for, until it has ended.
+    /// The local digest at the time a repair transfer was requested. `None` if no repair is pending.
     before: Option<u128>,
-    /// How many in a row changed nothing.
+    /// The number of consecutive repair transfers that changed nothing.
     in_vain: u32,
 }
 
 impl Core {
-    /// A hash over the digests of the partitions shared with a peer.
+    /// Returns one hash of the digests of all partitions that are shared with `peer`.
     pub(super) fn digests_hash(&self, peer: ReplicaId, held: &dyn Held) -> u128 {
         hash(&self.shared_digests(peer, held))
     }
@@ -57,11 +57,13 @@ impl Core {
         shared.iter().map(|partition| (*partition, held.digest(*partition))).collect()
     }
 
-    /// The vectors of a peer agree with this node's: so should the digests.
+    /// Compares digest hashes with a peer whose version vectors equal this node's. If the hashes differ,
+    /// replies with the digest of each partition.
     pub(super) fn compare_digests(&mut self, from: ReplicaId, theirs: Hashes, context: &mut Context<'_>) {
         let mine = self.shared_digests(from, context.held);
         if hash(&mine) == theirs.digests {
             self.differences.retain(|(peer, _), _| *peer != from);
+            // An empty reply lets the peer clear the mismatches that it has recorded.
             if theirs.differed {
                 context.send(from, Message::Digests(PartitionDigests::new()));
             }
@@ -70,7 +72,8 @@ impl Core {
         }
     }
 
-    /// Of how many partitions a peer holds other records, those included that are being repaired.
+    /// Returns the number of partitions whose digests persistently differ from a peer's, including those
+    /// being repaired.
     pub(crate) fn differing_partitions(&self) -> usize {
         let lasting = self.differences.iter().filter(|(_, difference)| difference.seen >= SEEN_MIN);
         let repairs = self.repairs.iter().filter(|(_, repair)| repair.before.is_some());
@@ -79,12 +82,12 @@ impl Core {
         differing.collect::<BTreeSet<_>>().len()
     }
 
-    /// Whether this node's digests and a peer's were not equal when they were compared last.
+    /// Returns whether any digest differed from the peer's at the last comparison.
     pub(super) fn differs_from(&self, peer: ReplicaId) -> bool {
         self.differences.keys().any(|(of, _)| *of == peer)
     }
 
-    /// A peer whose vectors agreed says what it holds, because it is not the same or was not.
+    /// Handles a peer's digests: records or clears mismatches, and starts repairs for those that persist.
     pub(super) fn digests(&mut self, from: ReplicaId, theirs: &PartitionDigests, context: &mut Context<'_>) {
         for (partition, mine) in self.shared_digests(from, context.held) {
             let place = (from, partition);
@@ -119,14 +122,16 @@ impl Core {
         self.transfers_waiting.entry(partition).or_insert(from);
     }
 
-    /// The peer that was to be asked has gone. Its digests are compared again once it is back.
+    /// Cancels a queued repair because its source peer has disconnected. The digests are compared again when
+    /// the peer reconnects.
     pub(super) fn repair_given_up(&mut self, partition: Partition) {
         if let Some(repair) = self.repairs.get_mut(&partition) {
             repair.before = None;
         }
     }
 
-    /// A transfer has ended, whatever it was begun for.
+    /// Updates a partition's repair backoff after a transfer has ended. Does nothing if no repair was
+    /// pending.
     pub(super) fn repaired(&mut self, partition: Partition, held: &dyn Held) {
         let Some(repair) = self.repairs.get_mut(&partition) else { return };
         match repair.before.take() {

@@ -48,7 +48,8 @@ fn what_no_entry_brings_comes_to_all_and_then_there_is_silence() {
 
 #[test]
 fn differences_from_a_peer_that_has_gone_are_not_counted() {
-    // One repair at a time, so that the others wait for the peer.
+    // Allow only one transfer at a time, so that the other repairs are still queued when the peer
+    // disconnects.
     let config = ReplicationConfig { transfers_max: 1, ..ReplicationConfig::default() };
     let mut net = Net::new(7, &[2], &config);
     net.connect_all();

@@ -1,13 +1,13 @@
-//! Gaps that nobody can fill.
+//! Detects and skips gaps in the log that no node can fill.
 //!
-//! A node dies, and with it the only copy of some of its writes, while a later one
-//! of them has reached a peer: no gossip brings what is missing, and nobody could
-//! go beyond it. So a node whose gap has stood open for a while asks every member
-//! of the cluster. Once all of them have said that they hold nothing of it, the
-//! entries are lost, and it goes on without them. A member that cannot be reached
-//! is waited for: it may be the one that holds them. The lowest gap of an origin
-//! comes first, and whoever has none below an entry feeds it to the others, so
-//! that all come to hold the same.
+//! A node can die with the only copy of some of its writes, after a later write has already reached a peer.
+//! Gossip cannot deliver the missing entries, so no version vector could advance past them. When a gap stays
+//! open for a while, the node therefore queries every member of the cluster. If no member has any of the
+//! entries, they are lost, and the node skips them. The node waits for unreachable members, because they may
+//! have the entries.
+//!
+//! An origin's gaps are resolved in ascending order. A node that has no gap left below an entry sends that
+//! entry to the others, so all replicas converge.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,21 +17,22 @@ use sojourn_storage::engine::Gap;
 
 use super::{Context, Core, Effect, Message};
 
-/// For so many `gossip_stall_ms` a gap is left to push, gossip and the log.
+/// How long a gap must stay open before peers are queried about it, in multiples of `gossip_stall_ms`. Until
+/// then, push, gossip or catch-up may still fill it.
 const STALLS_MIN: u32 = 5;
 
-/// Gaps asked about in one message.
+/// The maximum number of gaps in one query message.
 const ASKED_MAX: usize = 256;
 
-/// A gap of this node.
+/// The tracking state of one unfilled gap in this node's log.
 pub(super) struct GapWatch {
     since: Duration,
-    /// The peers that hold nothing of it.
+    /// The peers that have reported having none of the gap's entries.
     shared_by: BTreeSet<ReplicaId>,
 }
 
 impl Core {
-    /// Asks peers about gaps that stand open, and passes over those that all share.
+    /// Queries peers about gaps that have stayed open, and skips the gaps that no peer can fill.
     pub(super) fn watch_gaps(&mut self, context: &mut Context<'_>) {
         let open: BTreeSet<Gap> = context.held.gaps().into_iter().collect();
         self.gaps.retain(|gap, _| open.contains(gap));
@@ -74,6 +75,8 @@ impl Core {
 
     fn pass_over_lost(&mut self, context: &mut Context<'_>) {
         let is_old = self.is_old(context.now);
+        // Every member must have responded, not only the connected ones: an unreachable member may have the
+        // entries.
         let is_lost =
             |watch: &GapWatch| is_old(watch) && self.peers.keys().all(|peer| watch.shared_by.contains(peer));
         let lost: Vec<Gap> =

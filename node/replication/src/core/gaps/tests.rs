@@ -7,8 +7,8 @@ use crate::ReplicationConfig;
 
 const WITHIN: Duration = Duration::from_secs(60);
 
-/// Two regions of two nodes. Node 1 has written three entries: the first went to
-/// `first_to`, the second to nobody, the third to node 2; then node 1 died.
+/// Builds two regions of two nodes, in which node 1 wrote three entries and then became unreachable. The
+/// first entry reached node `first_to`, the second reached no node, and the third reached node 2.
 fn after_a_loss(first_to: u16) -> Net {
     let mut net = Net::new(1, &[2, 2], &ReplicationConfig::default());
     net.connect_all();

@@ -1,14 +1,17 @@
-//! Handing over partitions that this node no longer holds.
+//! Hands over the partitions that are no longer assigned to this node, and then releases their data.
 //!
-//! A layout takes over when those that gain partitions have synced from a
-//! majority; what only this node holds may not be among that. So this node goes
-//! on telling the replicas what it has and feeding them what they lack, whether it
-//! lost the partition today or while it was away.
+//! A new layout takes effect once the new replicas have synced from a majority. That majority may lack writes
+//! that only this node has. This node therefore keeps sending its version vectors and missing entries to the
+//! replicas, even if it lost the partition while it was down.
 //!
-//! Once every replica has said that it holds all of it, and for `release_after_ms` none has lost its
-//! link (a replica that restarts may have forgotten what it had not synced), the records are compared
-//! with a replica's, and released. What the comparison finds missing is transferred first.
-//! While a change of the layout is under way nothing is released: it may be taken back.
+//! A partition is released in three steps:
+//!
+//! 1. Every replica reports that it has all of this node's entries.
+//! 2. No replica loses its link for `release_after_ms`. A replica that restarts may have lost unsynced
+//!    entries.
+//! 3. This node compares its records with a replica's. If the replica lacks any data, a transfer runs first.
+//!
+//! Nothing is released during a layout change, because the change may be reverted.
 
 use std::time::Duration;
 
@@ -17,18 +20,20 @@ use sojourn_model::session::{Partition, ReplicaId};
 use super::{Contained, Context, Core, Effect, Held, Message};
 use crate::vectors::PartitionVectors;
 
-/// Partitions that a node held and others have taken over.
+/// The progress of handing over the partitions that are no longer assigned to this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Handover {
-    /// How many it still keeps.
+    /// The number of unassigned partitions that this node still stores.
     pub partitions: usize,
-    /// Of how many of them not every replica has said that it holds all that this node does.
+    /// The number of stored, unassigned partitions for which some replica has not yet confirmed having all of
+    /// this node's entries.
     pub unconfirmed: usize,
 }
 
 impl Core {
-    /// Tells each connected replica what it has not said to hold of partitions
-    /// that are not this node's; its answer says what to feed it.
+    /// Sends each connected replica the version vectors of unassigned partitions that it has not confirmed
+    /// yet. Its reply determines which entries to send. Also starts the record comparison for completed
+    /// handovers.
     pub(super) fn hand_over(&mut self, context: &mut Context<'_>) {
         let left = self.left(context.held);
         for (id, peer) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
@@ -40,7 +45,7 @@ impl Core {
         self.look_what_is_held_elsewhere(&left, context);
     }
 
-    /// What this node keeps of partitions that are not its own.
+    /// Returns the version vectors of the partitions that this node still stores but is no longer assigned.
     fn left(&self, held: &dyn Held) -> PartitionVectors {
         let kept = self.topology.not_held().filter(|partition| held.is_kept(*partition));
         kept.map(|partition| (partition, held.vector(partition))).collect()
@@ -55,7 +60,8 @@ impl Core {
         left.iter().filter(lacks).map(|(partition, vector)| (*partition, vector.clone())).collect()
     }
 
-    /// What this node holds of partitions that its peer no longer does and has told about.
+    /// Returns this node's version vectors for the partitions in `peer_vectors`. This includes partitions
+    /// that the peer is handing over, which the two nodes no longer share.
     pub(super) fn handed_over(
         &self,
         from: ReplicaId,
@@ -66,7 +72,8 @@ impl Core {
         let mine = theirs.iter().filter(|(partition, _)| self.topology.holds(me, **partition));
         let vector = |(partition, theirs): (&Partition, &sojourn_model::session::VersionVector)| {
             let mut vector = held.vector(*partition);
-            // A former replica does not learn of retirements, so the reply repeats its origins that are retired here.
+            // A former replica is not notified of retirements. Echo its entries for the origins that are
+            // retired here, so that it sees them as confirmed.
             if !self.topology.holds(from, *partition) {
                 let retired = held.retired(*partition);
                 vector.dots.extend(theirs.dots.iter().filter(|(origin, _)| retired.contains(**origin)));
@@ -76,7 +83,7 @@ impl Core {
         mine.map(vector).collect()
     }
 
-    /// How far this node has handed over what is no longer its own.
+    /// Returns the progress of handing over the partitions that are no longer assigned to this node.
     #[must_use]
     pub fn handover(&self, held: &dyn Held) -> Handover {
         let left = self.left(held);
@@ -84,7 +91,8 @@ impl Core {
         Handover { partitions: left.len(), unconfirmed }
     }
 
-    /// Every replica has said, on a link that is open, that it holds all that this node does.
+    /// Returns whether every replica has confirmed, on a link that is still open, that it has all of this
+    /// node's entries of the partition. Always `false` during a layout change.
     fn is_held_elsewhere(&self, partition: Partition, held: &dyn Held) -> bool {
         let wanted = held.seen(partition);
         let mut replicas = self.topology.serving(partition).peekable();
@@ -102,6 +110,8 @@ impl Core {
             .copied()
             .filter(|partition| self.is_held_elsewhere(*partition, context.held))
             .collect();
+        // A partition that is no longer confirmed, for example after a link has closed, starts its waiting
+        // time again.
         self.held_elsewhere.retain(|partition, _| held_elsewhere.contains(partition));
         for partition in held_elsewhere {
             self.held_elsewhere.entry(partition).or_insert(context.now);
@@ -116,8 +126,8 @@ impl Core {
         }
     }
 
-    /// The records of partitions were compared with a replica's. What has come back to this node
-    /// meanwhile, or has changed hands again, is not released.
+    /// Releases the partitions whose records a replica fully has. Skips any partition that was reassigned or
+    /// became unconfirmed during the comparison.
     pub(super) fn records_compared(
         &mut self,
         compared: Vec<(Partition, Contained)>,
@@ -131,7 +141,7 @@ impl Core {
             }
             match contained {
                 Contained::Whole => released.push(partition),
-                // As to a peer that the log cannot feed: it asks for all records.
+                // Report a truncated log, which makes the replica request a transfer of the records.
                 Contained::Not(replica) if self.is_connected(replica) => {
                     context.send(replica, Message::LogTruncated(vec![partition]));
                 }

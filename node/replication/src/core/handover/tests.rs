@@ -9,7 +9,8 @@ use super::*;
 const P: Partition = Partition(0);
 const KEPT: Duration = Duration::from_millis(10_000);
 
-/// Nodes 1 to 4; the first layout is of 1, 2 and 3, and node 3 is to leave for node 4.
+/// Builds a cluster of four nodes, in which nodes 1, 2 and 3 are the replicas. The tests then replace node 3
+/// with node 4.
 fn net(seed: u64) -> Net {
     let config = ReplicationConfig { release_after_ms: 10_000, ..ReplicationConfig::default() };
     let mut net = Net::new(seed, &[4], &config);

@@ -1,4 +1,6 @@
-//! PURE. When a write may be acknowledged.
+//! Decides when a write may be acknowledged without violating the neighbors' read leases.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::time::Duration;
 
@@ -7,17 +9,19 @@ use sojourn_model::session::{Partition, ReplicaId};
 use super::LEASE;
 use crate::core::Core;
 
-/// What a write of this node still waits for.
+/// How long a local write must still wait before it is acknowledged, and whether it has been replicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Awaiting {
-    /// It waits until this time on the monotonic clock, unless the missing replicas confirm it sooner.
+    /// The monotonic time until which the write must wait, unless the remaining replicas acknowledge it
+    /// sooner.
     pub until: Duration,
-    /// Another replica has it in memory, so it survives the end of this process.
+    /// Whether another replica has the write in memory, so that it survives a crash of this process.
     pub is_replicated: bool,
 }
 
 impl Core {
-    /// What this node's write `seq` waits for. `written_at` is not before the write was applied.
+    /// Returns how long this node's write `seq` must wait before it is acknowledged. `written_at` must not be
+    /// earlier than the time at which the write was applied.
     #[must_use]
     pub fn awaiting(&self, partition: Partition, seq: u64, written_at: Duration, now: Duration) -> Awaiting {
         let me = self.topology.me();
@@ -28,7 +32,8 @@ impl Core {
                 awaiting.is_replicated = true;
                 continue;
             }
-            // A replica without a lease is awaited too while it keeps up: that is the backpressure on writers.
+            // Also wait for a replica without a lease, as long as it keeps up. This applies backpressure to
+            // writers.
             let granted_at = self.leases.neighbors.get(&id).and_then(|neighbor| neighbor.granted_at);
             let since = if self.keeps_up(id, now) { Some(written_at) } else { granted_at };
             awaiting.until = awaiting.until.max(since.map_or(Duration::ZERO, |since| since + LEASE));
@@ -36,12 +41,13 @@ impl Core {
         if !self.leases.neighbors.is_empty() {
             awaiting.until = awaiting.until.max(self.leases.unknown_leases_until);
         }
-        // Grants after the write list it, so only earlier ones matter.
+        // Grants issued after the write list it, so only earlier leases matter. They all expire within one
+        // lease duration.
         awaiting.until = awaiting.until.min(written_at + LEASE);
         awaiting
     }
 
-    /// Whether a neighbor confirms this node's writes within the time of a lease.
+    /// Returns whether a neighbor is acknowledging this node's writes within one lease duration.
     pub(super) fn keeps_up(&self, id: ReplicaId, now: Duration) -> bool {
         let Some(link) = self.peers.get(&id).and_then(|peer| peer.link.as_ref()) else { return false };
         let oldest = link.in_flight.front().into_iter().chain(link.waiting.front());

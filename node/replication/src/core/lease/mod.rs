@@ -1,20 +1,26 @@
-//! PURE. Leases and ownership claims among the nodes of a region, which let the region act as one Redis server.
+//! Leases and ownership claims among the nodes of a region, which let the region act as one Redis server.
 //!
-//! **Reads.** A node reads its own replica only while it has a lease from every neighbor. A grant lists what the grantor
-//! holds of the region's writes, and counts once this node holds all of that. It is valid for [`LEASE`] from the moment
-//! at which it was *requested*, so neither a slow link nor a paused process can extend it.
+//! **Reads.** A node reads its own replica only while it has a lease from every neighbor. A grant lists the
+//! region's writes that the grantor has, and takes effect once this node has all of them. The lease is valid
+//! for [`LEASE_DURATION`] from the moment at which it was *requested*, so neither a slow link nor a paused
+//! process can extend it.
 //!
-//! **Writes.** A writer acknowledges a write once each neighbor has applied it, or once every lease that the writer had
-//! granted before the write has expired. Any later grant lists the write.
+//! **Writes.** A writer acknowledges a write once each neighbor has applied it, or once every lease that the
+//! writer granted before the write has expired. Any later grant lists the write.
 //!
-//! **Owners.** The owner of a partition is its first replica in the region that *claims* ownership. A node acts on its
-//! claim only under leases that echo the claim, so the previous owner has stopped and its writes have arrived. A
-//! neighbor's withdrawal counts once the grant that reported it is covered, for the same reason.
+//! **Owners.** The owner of a partition is its first replica in the region that *claims* ownership. A node
+//! acts on its claim only under leases that echo the claim, which proves that the previous owner has stopped
+//! and that its writes have arrived. For the same reason, a neighbor's withdrawal of its claim counts only
+//! once the grant that reported it has taken effect.
 //!
-//! **Failures.** A neighbor that stays silent for [`GONE_AFTER`] is left out. That is longer than its own leases last, so
-//! a node that was only paused finds them expired. Nodes that are alive but cannot reach each other each continue alone.
+//! **Failures.** A neighbor that stays silent for [`NEIGHBOR_TIMEOUT`] is considered down. That timeout is
+//! longer than the neighbor's own leases, so a node that was only paused finds them expired. Nodes that are
+//! running but cannot reach each other continue independently.
 //!
-//! Leases are renewed only while somebody uses them, so a cluster without Redis clients sends nothing here after a start.
+//! Leases are renewed only while clients use them, so a cluster without Redis clients sends no lease messages
+//! after startup.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 mod acknowledge;
 #[cfg(test)]
@@ -31,82 +37,93 @@ pub use acknowledge::Awaiting;
 use super::{Context, Core, Message, dialled_within};
 use crate::vectors::PartitionVectors;
 
-/// How long a lease is valid, and so the longest that a write waits for a silent replica.
+/// How long a lease is valid. This is also the longest time that a write waits for an unresponsive replica.
 pub const LEASE: Duration = Duration::from_millis(300);
-/// How long a neighbor must be silent before the others continue without it.
+/// How long a neighbor must be silent before the other nodes consider it down and continue without it.
 pub const GONE_AFTER: Duration = Duration::from_millis(500);
-/// How long leases are renewed after [`super::Event::LeasesWanted`].
+/// How long leases continue to be renewed after [`super::Event::LeasesNeeded`].
 const WANTED_FOR: Duration = Duration::from_secs(3);
 const RENEW_EVERY: Duration = Duration::from_millis(100);
-/// A timer that is later than this means that the process was paused, so the silence of others proves nothing.
+/// A timer delay above this threshold means that this process was paused. The neighbors' silence during a
+/// pause is not evidence that they are down.
 const PAUSE_MIN: Duration = Duration::from_millis(200);
-/// After a longer pause the neighbors may have closed their links and taken over.
+/// After a pause longer than this, the node drops its ownership claim, because its neighbors may have closed
+/// their links and taken over.
 const LONG_PAUSE_MIN: Duration = Duration::from_secs(1);
-/// A node that cannot get a neighbor's lease for this long leaves its partitions to the others.
+/// How long a node may fail to get a usable lease from a neighbor before it gives up ownership of its
+/// partitions.
 const BEHIND_MAX: Duration = Duration::from_millis(400);
-/// Grants that are not covered yet, per neighbor. Further ones are merged into the newest.
+/// The maximum number of grants per neighbor that wait for their listed writes. Further grants are merged
+/// into the newest one.
 const PENDING_MAX: usize = 4;
 
-/// Asks a neighbor for a lease.
+/// A request to a neighbor for a lease.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseRequest {
-    /// The sender's monotonic clock, in microseconds.
+    /// The send time on the sender's monotonic clock, in microseconds.
     pub sent_us: u64,
-    /// The number of the sender's claim; 0: it claims nothing.
+    /// The ID of the sender's ownership claim, or 0 if it claims nothing.
     pub claim: u64,
-    /// The sender's vectors of the partitions in which it still lacks something that an earlier grant listed.
+    /// The sender's version vectors for the partitions in which it still lacks writes that an earlier grant
+    /// listed.
     pub lacking: PartitionVectors,
 }
 
 /// The response to a [`LeaseRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseGrant {
-    /// From the request.
+    /// The request's `sent_us`, from which the lease's validity is measured.
     pub requested_us: u64,
-    /// The sender cannot open connections to the receiver, so it could not send writes to it as an owner.
+    /// Whether the sender is unable to open connections to the receiver. If so, it could not forward writes
+    /// to the receiver as an owner.
     pub cannot_dial: bool,
-    /// False if the receiver is so far behind that the sender's writes do not wait for it.
+    /// Whether the lease is granted. It is denied if the receiver is so far behind that the sender's writes
+    /// no longer wait for it.
     pub is_granted: bool,
-    /// The receiver's claim that the sender already respected before this request.
+    /// The ID of the receiver's ownership claim that the sender had already accepted before this request.
     pub respected_claim: u64,
-    /// The number of the sender's claim; 0: it claims nothing.
+    /// The ID of the sender's ownership claim, or 0 if it claims nothing.
     pub claim: u64,
-    /// The version of the layout that serves at the sender.
+    /// The version of the layout that currently serves reads at the sender.
     pub layout_version: u64,
-    /// A hash of that layout's replicas in this region.
+    /// A hash of this region's replicas in the sender's current layout.
     pub placement: u64,
-    /// What the sender holds of the region's writes, as far as it has changed since the last grant on this link.
+    /// The region's writes that the receiver must have before it uses the lease. Includes only the changes
+    /// since the last grant on this link.
     pub held: PartitionVectors,
 }
 
-/// What this node may do now, and who owns partitions. Times are on the monotonic clock.
+/// A snapshot of this node's read and write permissions, and of the region's ownership claims. Times are on
+/// the monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseState {
-    /// Until then this node's replicas have every acknowledged write of the region.
+    /// The time until which this node's replicas are guaranteed to have every acknowledged write of the
+    /// region.
     pub read_until: Duration,
-    /// Until then this node may write the partitions that it owns.
+    /// The time until which this node may write to the partitions that it owns.
     pub write_until: Duration,
-    /// Until then leases are renewed without a further request.
+    /// The time until which leases are renewed without further client activity.
     pub wanted_until: Duration,
-    /// The nodes of the region that claim ownership, ascending.
+    /// The nodes of the region that claim ownership, in ascending order.
     pub claimants: Vec<ReplicaId>,
-    /// The linked nodes of the region that run the last release, which knows no leases; ascending.
+    /// The connected neighbors that run an older version without lease support, in ascending order.
     pub outdated: Vec<ReplicaId>,
 }
 
-/// The leases of one node.
+/// This node's ownership claim, and its lease state with each neighbor.
 #[derive(Debug)]
 pub(super) struct Leases {
     neighbors: BTreeMap<ReplicaId, Neighbor>,
     is_serving: bool,
-    /// The number of this node's claim; 0: none.
+    /// The ID of this node's current ownership claim, or 0 if it claims nothing.
     claim: u64,
     claims_made: u64,
     wanted_until: Duration,
     next_renewal: Duration,
-    /// Since the start or the last pause.
+    /// When this process started, or last resumed from a pause.
     awake_since: Duration,
-    /// Until then nodes may hold leases from an earlier start of this node, or under an earlier placement.
+    /// The time until which neighbors may still have leases that this node granted before a restart or under
+    /// an earlier placement.
     unknown_leases_until: Duration,
 }
 
@@ -114,26 +131,28 @@ pub(super) struct Leases {
 struct Neighbor {
     is_outdated: bool,
     is_gone: bool,
-    /// As its last grant on this link reported.
+    /// Whether the neighbor's last grant on this link reported that it cannot open connections to this node.
     cannot_dial: bool,
-    /// The number of its claim; 0: none. `None`: unknown, so it may have one.
+    /// The ID of the neighbor's ownership claim, or 0 if it claims nothing. `None` means unknown, which is
+    /// treated as a claim.
     claim: Option<u64>,
-    /// When this node last granted it a lease.
+    /// When this node last granted the neighbor a lease.
     granted_at: Option<Duration>,
-    /// What grants on this link have listed.
+    /// The writes that this node has already listed in its grants on this link.
     listed: PartitionVectors,
-    /// The newest grant from it that is covered.
+    /// The neighbor's newest grant whose listed writes have all arrived.
     lease: Option<Grant>,
+    /// The grants that are not yet in effect, oldest first, each with the writes that it is waiting for.
     pending: VecDeque<(Grant, PartitionVectors)>,
-    /// Since when requests are unanswered.
+    /// When this node sent its oldest unanswered lease request to the neighbor.
     asked_since: Option<Duration>,
-    /// Since when its grants were of no use.
+    /// The time since which none of the neighbor's grants has resulted in a valid lease.
     behind_since: Option<Duration>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Grant {
-    /// Zero if the lease was denied.
+    /// When the lease expires, or zero if it was denied.
     until: Duration,
     respected_claim: u64,
     is_withdrawal: bool,
@@ -153,27 +172,30 @@ impl Leases {
         }
     }
 
-    /// When the next renewal is due.
+    /// Returns when the next renewal is due, or `Duration::MAX` if no renewal is needed.
     pub(super) fn wake_at(&self) -> Duration {
         if self.are_wanted(self.next_renewal) { self.next_renewal } else { Duration::MAX }
     }
 
     fn are_wanted(&self, now: Duration) -> bool {
+        // A serving node without a claim needs leases even without clients, because it can claim ownership
+        // only while it has them.
         !self.neighbors.is_empty() && (now < self.wanted_until || self.is_serving && self.claim == 0)
     }
 }
 
 impl Core {
-    /// The other members of this region.
+    /// Returns the other members of this node's region.
     pub(super) fn neighbors(&self) -> impl Iterator<Item = ReplicaId> {
         self.leases.neighbors.keys().copied()
     }
 
-    /// What this node may do now.
+    /// Returns this node's current read and write permissions, and the region's ownership claims.
     #[must_use]
     pub fn lease_state(&self) -> LeaseState {
         let leases = &self.leases;
-        // Leases cover only the writes of this region. Logouts from other regions need this bound.
+        // Leases cover only this region's writes. The serving deadline also guards against missed logouts
+        // from other regions.
         let current_until = self.current_until();
         let mut state = LeaseState {
             read_until: current_until,
@@ -190,7 +212,8 @@ impl Core {
             if neighbor.claim != Some(0) {
                 state.claimants.push(*id);
             } else if !self.is_connected(*id) {
-                // It stopped in order: it acknowledges no writes, and this node has its last ones.
+                // The neighbor withdrew its claim and shut down cleanly. It acknowledges no more writes, and
+                // this node has its last ones.
                 continue;
             }
             let until = neighbor.lease.map_or(Duration::ZERO, |lease| lease.until);
@@ -202,7 +225,8 @@ impl Core {
         state
     }
 
-    /// Follows the topology. Leases under another placement of this region say nothing about this one.
+    /// Updates the set of neighbors from the topology. If the region's placement has changed, invalidates all
+    /// leases, because they apply only to the old placement.
     pub(super) fn sync_neighbors(&mut self, is_new_placement: bool, now: Duration) {
         let topology = &self.topology;
         let is_neighbor = |id: &ReplicaId| topology.region_of(*id) == Some(topology.region());
@@ -222,7 +246,8 @@ impl Core {
         self.leases.next_renewal = now;
     }
 
-    /// A link has opened or closed. What the old link promised may be lost with it.
+    /// Resets a neighbor's per-link lease state after its link has opened or closed. The writes that pending
+    /// grants wait for may have been lost with the old link.
     pub(super) fn reset_neighbor(&mut self, id: ReplicaId, is_linked: bool, now: Duration) {
         let Some(neighbor) = self.leases.neighbors.get_mut(&id) else { return };
         neighbor.listed.clear();
@@ -231,7 +256,8 @@ impl Core {
         neighbor.behind_since = None;
         neighbor.cannot_dial = false;
         if is_linked {
-            // It may have started again, and then numbers its claims from 1.
+            // The neighbor may have restarted, and then its claim IDs start from 1 again. Treat its old claim
+            // as unknown.
             neighbor.claim = neighbor.claim.filter(|claim| *claim == 0);
             neighbor.lease = None;
             neighbor.is_gone = false;
@@ -255,7 +281,8 @@ impl Core {
         self.renew_leases(context);
     }
 
-    /// `due` is when the timer should have fired.
+    /// Detects pauses and unresponsive neighbors, and renews leases. `scheduled_at` is when the timer should
+    /// have fired.
     pub(super) fn tick_leases(&mut self, due: Duration, context: &mut Context<'_>) {
         let late = context.now.saturating_sub(due);
         if late > PAUSE_MIN {
@@ -271,7 +298,8 @@ impl Core {
     fn find_gone(&mut self, now: Duration) {
         let awake_since = self.leases.awake_since;
         let has_passed = |since: Duration, wait| now.saturating_sub(since.max(awake_since)) >= wait;
-        // A node without a claim has just started or resumed. Its neighbors may be alive and still dialing.
+        // A node without a claim has just started or resumed. Wait longer, because its neighbors may be
+        // running and still connecting.
         let unlinked_wait = if self.leases.claim == 0 { dialled_within(&self.config) } else { GONE_AFTER };
         let mut silent = Vec::new();
         let mut responsive = 0;
@@ -285,7 +313,8 @@ impl Core {
                 (Some(_), _) => responsive += 1,
             }
         }
-        // If most open links are silent, the fault is probably here. Then only closed links count.
+        // If most open links are silent, the fault is probably on this node. In that case, only disconnected
+        // neighbors count as down.
         if responsive >= silent.len() {
             silent.into_iter().for_each(|neighbor| neighbor.is_gone = true);
         }
@@ -302,6 +331,8 @@ impl Core {
         }
     }
 
+    /// Withdraws this node's ownership claim if it cannot act as an owner. Makes a new claim once it can, and
+    /// has read leases from all neighbors.
     pub(super) fn review_claim(&mut self, context: &mut Context<'_>) {
         let is_behind = |neighbor: &Neighbor| {
             let is_long = |since| context.now.saturating_sub(since) > BEHIND_MAX;
@@ -334,11 +365,13 @@ impl Core {
 
     pub(super) fn grant_lease(&mut self, to: ReplicaId, request: LeaseRequest, context: &mut Context<'_>) {
         self.feed_orphans(to, &request.lacking, context);
+        // Grant a lease only to a neighbor that keeps up, because local writes wait for lease holders. A node
+        // without a claim accepts no such writes, so it always grants.
         let is_granted = self.leases.claim == 0 || self.keeps_up(to, context.now);
         let shared = self.peers.get(&to).map_or(&[][..], |peer| &peer.shared);
         let Some(neighbor) = self.leases.neighbors.get_mut(&to) else { return };
-        // A new claim is echoed only in the next grant. By then the driver has published it, and no write under the
-        // previous owner is in progress.
+        // Echo a new claim only in the next grant. By then, the driver has published the claim, and no write
+        // under the previous owner is in progress.
         let respected_claim = neighbor.claim.unwrap_or(0);
         neighbor.note_claim(request.claim);
         neighbor.is_gone = false;
@@ -378,7 +411,8 @@ impl Core {
         context.send(to, Message::LeaseGrant(grant));
     }
 
-    /// Sends the writes of dead nodes immediately. Gossip would take seconds, and the neighbor cannot read meanwhile.
+    /// Sends a neighbor the writes of failed nodes immediately. Gossip would take seconds, during which the
+    /// neighbor could not serve reads.
     fn feed_orphans(&mut self, to: ReplicaId, lacking: &PartitionVectors, context: &mut Context<'_>) {
         for (partition, theirs) in lacking {
             if !self.topology.holds(to, *partition) {
@@ -403,7 +437,8 @@ impl Core {
         let own_claim = self.leases.claim;
         let Some(neighbor) = self.leases.neighbors.get_mut(&from) else { return };
         let requested_at = Duration::from_micros(grant.requested_us).min(context.now);
-        // Neighbors may learn of a layout at different times, and most layouts change only one region.
+        // Accept either match: neighbors learn of a layout at different times, and most layout changes affect
+        // only one region.
         let is_same_placement =
             grant.layout_version == version || grant.placement == self.topology.placement();
         // Under an older placement the grantor may still write partitions that it no longer owns, unless it claims nothing.
@@ -413,7 +448,8 @@ impl Core {
         neighbor.cannot_dial = grant.cannot_dial;
         neighbor.is_gone = false;
         neighbor.asked_since = None;
-        // A grantor that lags behind the layout is the one that has to yield.
+        // If the grantor has an outdated layout, the unusable grant is its fault, so this node keeps its
+        // claim.
         if is_same_placement || grant.layout_version > version {
             neighbor.behind_since.get_or_insert(context.now);
         }
@@ -428,13 +464,14 @@ impl Core {
             }
             None => neighbor.pending.push_back((next, grant.held)),
         }
+        // The grantor echoes a new claim only in its second grant, so request that grant immediately.
         if own_claim != 0 && grant.respected_claim != own_claim {
             self.request_lease(from, context);
         }
         self.cover_grants(context);
     }
 
-    /// Turns the grants whose writes have all arrived into leases.
+    /// Activates the pending grants whose listed writes have all arrived.
     pub(super) fn cover_grants(&mut self, context: &mut Context<'_>) {
         let me = self.topology.me().replica;
         let is_lacking = |partition: &Partition, listed: &mut VersionVector| {
@@ -442,6 +479,8 @@ impl Core {
         };
         let mut has_new_lease = false;
         for neighbor in self.leases.neighbors.values_mut() {
+            // Activate grants strictly in order, because each one lists only the writes that are new since
+            // the previous grant.
             while let Some((grant, listed)) = neighbor.pending.front_mut() {
                 listed.retain(is_lacking);
                 if !listed.is_empty() && !sojourn_model::injected_bug!(LeaseSkipsListedWrites) {
@@ -466,7 +505,8 @@ impl Core {
 }
 
 impl Neighbor {
-    /// A claim counts immediately, and cancels the withdrawals before it.
+    /// Records the neighbor's ownership claim, which takes effect immediately and cancels pending
+    /// withdrawals. Ignores a `claim` of 0.
     fn note_claim(&mut self, claim: u64) {
         if claim != 0 {
             self.claim = Some(claim);

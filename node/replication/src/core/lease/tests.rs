@@ -1,4 +1,4 @@
-//! Leases in a region of three, with random delays and paused nodes.
+//! Tests leases in a region of three nodes, with random message delays and paused nodes.
 
 use sojourn_base::env::Rng;
 use sojourn_model::session::epoch::covers;
@@ -39,7 +39,8 @@ fn use_for(net: &mut Net, time: Duration) {
     net.settle();
 }
 
-/// The nodes that would write the partition now, including paused ones that could resume at any moment.
+/// Returns the nodes that may currently write to the partition, including paused nodes that could resume at
+/// any moment.
 fn writers(net: &Net) -> Vec<u16> {
     let may_write = |node: &u16| {
         let state = net.nodes[node].core.lease_state();
@@ -123,7 +124,8 @@ fn there_is_one_writer_and_every_reader_holds_the_acknowledged_writes() {
                 }
                 unacknowledged.retain(|(writer, seq, written_at)| {
                     let awaiting = net.nodes[writer].core.awaiting(PARTITION, *seq, *written_at, net.now);
-                    // A write that no other replica has is as unreachable as its paused writer.
+                    // Treat a write that no other replica has as unacknowledged: it is unreachable while its
+                    // writer is paused.
                     let is_waiting = net.now < awaiting.until || !awaiting.is_replicated;
                     if !is_waiting {
                         let seq = acknowledged.get(&origin(*writer)).max(*seq);

@@ -1,11 +1,16 @@
-//! PURE. Retires the earlier starts of nodes, so that version vectors and tokens do not grow with each restart.
+//! Retires old incarnations of nodes, so that version vectors and causal tokens do not grow with each
+//! restart.
 //!
-//! For each partition the replica with the lowest ID proposes floors (`session/retired.rs`). Every member votes. If all
-//! have exactly the proposed entries, or nothing of the partition, the replicas drop these origins from their vectors.
-//! So nothing is retired while a member is unreachable, runs an earlier release, or partitions are moving.
+//! For each partition, the replica with the lowest ID proposes new *floors*: the last retired incarnation of
+//! each node (`session/retired.rs`). Every member votes. If each member has either exactly the proposed
+//! entries or no data of the partition, the replicas drop these origins from their vectors. Nothing is
+//! retired while a member is unreachable or runs an older version, or during rebalancing.
 //!
-//! Votes are not stored. A replica that loses entries afterward reports too few retired ones, is sent the floors, finds
-//! that it does not agree, and repairs the partition by a transfer. A new replica gets them the same way.
+//! Votes are not persisted. A replica that later loses entries reports too few retired entries, so a peer
+//! sends it the floors. The replica then detects the mismatch, and repairs the partition with a transfer. A
+//! new replica obtains the floors in the same way.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 #[cfg(test)]
 mod tests;
@@ -18,17 +23,17 @@ use sojourn_model::session::{Origin, Partition, ReplicaId, Retired};
 use super::{Context, Core, Effect, Held, Message};
 use crate::vectors::PartitionVectors;
 
-/// A new round begins after so many `gossip_stall_ms`.
+/// The time between voting rounds, in multiples of `gossip_stall_ms`.
 const ROUND_STALLS: u32 = 5;
 
-/// Retired origins by partition.
+/// The retired origins of each partition.
 pub type PartitionFloors = BTreeMap<Partition, Retired>;
 
 #[derive(Default)]
 pub(super) struct Retirement {
     round: u64,
     began_at: Duration,
-    /// What nobody has rejected in this round.
+    /// The proposed floors that no member has rejected in this round.
     proposed: PartitionFloors,
     awaited: BTreeSet<ReplicaId>,
 }
@@ -38,14 +43,14 @@ impl Retirement {
         Self { began_at: now, ..Self::default() }
     }
 
-    /// The votes are about other members or another layout.
+    /// Cancels the current round, because its votes apply to an outdated membership or layout.
     pub(super) fn cancel(&mut self) {
         self.proposed.clear();
     }
 }
 
 impl Core {
-    /// Begins a round if one is due and anything can be retired.
+    /// Starts a voting round if one is due, and proposes the origins that can be retired.
     pub(super) fn propose_retirement(&mut self, context: &mut Context<'_>) {
         let interval = Duration::from_millis(self.config.gossip_stall_ms) * ROUND_STALLS;
         let can_vote = |peer: &super::Peer| peer.link.is_some() && peer.supports_recovery;
@@ -56,6 +61,7 @@ impl Core {
             return;
         }
         let me = self.topology.me();
+        // An origin can write no more once its node runs a later incarnation or has been removed.
         let is_over = |origin: Origin| match self.peers.get(&origin.replica) {
             Some(peer) => peer.origin.is_some_and(|running| origin.incarnation < running.incarnation),
             None if origin.replica == me.replica => origin.incarnation < me.incarnation,
@@ -77,10 +83,12 @@ impl Core {
             context.send(*peer, Message::RetireProposal { round, floors: proposed.clone() });
         }
         self.retirement = Retirement { round, began_at: context.now, proposed, awaited };
+        // Without peers there are no votes to wait for, so the round completes immediately.
         self.conclude_retirement(context);
     }
 
-    /// Whether this node has exactly the entries that the floors retire, with none beyond a gap or held back.
+    /// Returns whether this node has exactly the entries that `floors` would retire, with none beyond a gap
+    /// or deferred.
     fn accepts(
         &self,
         partition: Partition,
@@ -140,7 +148,8 @@ impl Core {
         self.retire(floors, context);
     }
 
-    /// A peer has retired origins. This node follows where it has their entries, and otherwise fetches the records.
+    /// Handles origins that a peer has retired. This node retires them too if it has their entries, and
+    /// requests a transfer if it lacks some.
     pub(super) fn follow_retirement(
         &mut self,
         from: ReplicaId,
@@ -175,7 +184,8 @@ impl Core {
         }
     }
 
-    /// Sends the floors of the partitions in which a peer's vector counts fewer retired entries than this node's.
+    /// Sends a peer the floors of each partition in which its version vector counts fewer retired entries
+    /// than this node's.
     pub(super) fn share_floors(&self, to: ReplicaId, theirs: &PartitionVectors, context: &mut Context<'_>) {
         if !self.peers.get(&to).is_some_and(|peer| peer.supports_recovery) {
             return;

@@ -10,7 +10,7 @@ fn origins(net: &Net, at: u16) -> Vec<(u16, u32, u64)> {
     vector.dots.into_iter().map(|(origin, seq)| (origin.replica.0, origin.incarnation, seq)).collect()
 }
 
-/// Node 2 has written once in each of three starts.
+/// Builds a cluster in which node 2 has written one entry in each of three incarnations.
 fn restarted_twice() -> Net {
     let mut net = Net::new(1, &[2, 1], &ReplicationConfig::default());
     net.write(2, 0, 10);

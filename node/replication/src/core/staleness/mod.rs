@@ -1,16 +1,15 @@
-//! How old what this node knows of its peers' writes may be.
+//! Bounds how stale this node's copy of each peer's data may be.
 //!
-//! Before a heartbeat a node tells the highest entries that it holds of the partitions
-//! that it shares with the receiver ([`Message::Seen`]), as far as they have changed since
-//! the last time on this link. The heartbeat echoes one of the receiver's own. Links are
-//! ordered, so with it everything is told that the sender held when it got the echoed one,
-//! which is not before the moment it was sent, by the receiver's own monotonic clock. Once
-//! the receiver holds all of that, it is *as fresh as of that moment* with regard to that
-//! peer; until then as of the last moment for which this was so.
+//! Before each heartbeat, a node reports its highest entries in the shared partitions ([`Message::Seen`]), if
+//! they have changed since its last report on the link. The heartbeat then echoes one of the receiver's
+//! heartbeats. Links are ordered, so the receiver now knows of every entry that the sender had when the
+//! echoed heartbeat was sent. That send time is on the receiver's own monotonic clock. Once the receiver has
+//! all of those entries, it is *fresh as of* that time with respect to the sender. Until then, its previous
+//! freshness time applies.
 //!
-//! A node tells what it holds whoever wrote it: a write may live on only there, because
-//! the node that made it is gone or has forgotten it. A partition counts once the peer has
-//! told it on the open link: a peer that does not know yet that both hold it says nothing of it.
+//! A node reports entries from all origins, because it may have the only copy of a write whose origin has
+//! failed or lost it. A partition counts only after the peer has reported it on the open link. A peer that
+//! does not yet know that the partition is shared reports nothing about it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -21,26 +20,28 @@ use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 use super::{Context, Core, Held, Message};
 use crate::vectors::PartitionVectors;
 
-/// What was told and is not held yet is kept for so many moments a peer and partition;
-/// beyond that the newest ones become one, so that the figure is larger, never smaller.
+/// The maximum number of reports per peer and partition that wait for their entries to arrive. Further
+/// reports are merged into the newest one, which can overestimate staleness but never underestimate it.
 const AWAITED_MAX: usize = 4;
 
-/// What a peer has told.
+/// Tracks a peer's reports, to compute the last time at which this node had all of the peer's entries.
 #[derive(Debug, Default)]
 pub(super) struct Reported {
-    /// All that the peer held then was told on the open link, or on the last one.
+    /// The latest time for which the peer has reported all of its entries, on the open link or the previous
+    /// one.
     until: Option<Duration>,
     partitions: BTreeMap<Partition, ReportedPartition>,
-    /// Reported since the last heartbeat, which will say as of when.
+    /// The entries reported since the last heartbeat. The next heartbeat assigns them a time.
     undated: PartitionVectors,
 }
 
 #[derive(Debug, Default)]
 struct ReportedPartition {
     on_this_link: bool,
-    /// As of when all was held, if that is not as of [`Reported::until`].
+    /// The last time at which this node had all of the peer's entries. Applies only while the partition is
+    /// not fresh as of [`PeerFreshness::reported_through`].
     as_of: Option<Duration>,
-    /// What was told and was not held when it was last looked at, oldest first.
+    /// The reports whose entries had not all arrived at the last check, oldest first.
     awaited: VecDeque<Awaited>,
 }
 
@@ -51,7 +52,8 @@ struct Awaited {
 }
 
 impl Reported {
-    /// A new link: the peer may have forgotten what it told, and begins anew.
+    /// Discards pending reports when a new link opens, because the peer may have lost the entries that it
+    /// reported. The freshness reached so far is kept.
     pub(super) fn begin_link(&mut self, held: &dyn Held) {
         self.undated.clear();
         let until = self.until;
@@ -62,14 +64,15 @@ impl Reported {
         }
     }
 
-    /// The peer tells what it holds.
+    /// Records the latest entries that the peer has reported. They count once the next heartbeat assigns them
+    /// a time.
     pub(super) fn hear(&mut self, vectors: PartitionVectors) {
         for (partition, vector) in vectors {
             self.undated.entry(partition).or_default().merge(vector);
         }
     }
 
-    /// All that the peer held at `moment` has been told.
+    /// Records that the peer has now reported every entry that it had at `moment`.
     pub(super) fn date(&mut self, moment: Duration, held: &dyn Held) {
         for (partition, vector) in std::mem::take(&mut self.undated) {
             let told = self.partitions.entry(partition).or_default();
@@ -83,7 +86,7 @@ impl Reported {
         }
     }
 
-    /// As of when everything that the peer held of a partition is held here.
+    /// Returns the last time at which this node provably had all of the peer's entries in the partition.
     fn as_of(&self, partition: Partition, held: &dyn Held) -> Option<Duration> {
         self.partitions.get(&partition)?.as_of(self.until, partition, held)
     }
@@ -103,6 +106,10 @@ impl ReportedPartition {
     }
 
     fn wait_for(&mut self, until: Option<Duration>, next: Awaited) {
+        // The partition was up to date until this report. Save that time, because it applies until the new
+        // entries arrive.
+        // With no report outstanding, the peer has nothing that this node lacks, so every heartbeat extends
+        // the freshness.
         if self.on_this_link && self.awaited.is_empty() {
             self.as_of = until;
         }
@@ -127,8 +134,9 @@ impl ReportedPartition {
 }
 
 impl Core {
-    /// As of when this node knows all that each region's replicas of a partition held, by
-    /// its monotonic clock; none: of one of them nothing is known.
+    /// Returns, for each region, the last monotonic time at which this node provably had all entries of the
+    /// region's replicas of the partition. The value is `None` if that time is unknown for any of the
+    /// region's replicas.
     #[must_use]
     pub fn fresh_as_of(
         &self,
@@ -145,10 +153,12 @@ impl Core {
         };
         let regions = self.topology.replicas(partition).into_iter().flatten();
         let known = regions.filter(|(_, replicas)| !replicas.is_empty());
+        // `None` sorts before `Some`, so a single unknown replica makes its whole region unknown.
         known.map(|(name, ids)| (name.clone(), ids.iter().map(of).min().flatten())).collect()
     }
 
-    /// Sends a heartbeat, and before it what is held by now. `seen` keeps what was looked up.
+    /// Sends a heartbeat, preceded by a report of this node's new entries. `latest_cache` caches the engine's
+    /// vectors across peers.
     pub(super) fn send_beat(
         &mut self,
         to: ReplicaId,
@@ -158,7 +168,10 @@ impl Core {
         let Some(peer) = self.peers.get_mut(&to) else { return };
         let Some(link) = &mut peer.link else { return };
         let beat = link.beat(context.time(), context.held);
+        // The receiver can assign a time to a report only if the heartbeat has an echo.
         if beat.echo_us > 0 {
+            // Keep reporting partitions that are no longer shared. The peer may still have the old layout,
+            // and would take silence to mean that nothing has changed.
             let once_shared = link.vectors_sent.keys().filter(|partition| !peer.shared.contains(*partition));
             let told = peer.shared.iter().chain(once_shared).copied().collect::<Vec<_>>();
             let news = news(&told, &mut link.vectors_sent, seen, context.held);
@@ -170,7 +183,8 @@ impl Core {
     }
 }
 
-/// What is held beyond what was told; a partition that was never told comes in any case.
+/// Returns the latest entries that are not yet in `reported`, and adds them to it. A partition that was never
+/// reported is included even if it is empty.
 fn news(
     partitions: &[Partition],
     told: &mut PartitionVectors,

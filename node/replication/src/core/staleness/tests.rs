@@ -78,7 +78,8 @@ fn what_is_awaited_is_bounded_and_the_figure_only_grows_by_it() {
     assert_eq!((reported.fresh(49), reported.fresh(50)), (Some(30), Some(500)));
 }
 
-/// Every entry that a region's node held before the moment that a node claims to know is held there.
+/// Asserts that a node has every entry that any replica stored before the node's reported freshness time for
+/// that replica's region.
 fn assert_true(net: &Net, at: u16, seed: u64) {
     let node = &net.nodes[&at];
     for number in 0..PARTITIONS {
@@ -86,7 +87,7 @@ fn assert_true(net: &Net, at: u16, seed: u64) {
         let fresh = node.core.fresh_as_of(partition, net.now, &node.log);
         let held = node.log.vector(partition);
         for ((holder, of, origin, seq), since) in &net.held_since {
-            // One that was removed counts no more; what it wrote counts where it is held.
+            // Skip removed nodes. Their writes are still checked through the remaining nodes that store them.
             let Some(region) = node.core.topology.region_of(ReplicaId(*holder)) else { continue };
             let is_claimed = *of == partition && fresh[region].is_some_and(|as_of| *since < as_of);
             let has = held.get(origin) >= *seq || net.held_since.contains_key(&(at, *of, *origin, *seq));
@@ -95,7 +96,7 @@ fn assert_true(net: &Net, at: u16, seed: u64) {
     }
 }
 
-/// Invariant: the figure is never less than the truth, whatever is cut, late, or relayed.
+/// Checks that staleness is never underestimated, despite disconnects, delays and relaying.
 #[test]
 fn the_figure_is_never_less_than_the_truth() {
     for seed in 0..6 {
@@ -129,7 +130,8 @@ fn the_figure_is_never_less_than_the_truth() {
     }
 }
 
-/// Quiet and connected, every node comes to know every other within two heartbeats and a bit.
+/// Connects all nodes, and runs until each is fresh to within 1.2 seconds (just over two heartbeats) for
+/// every region.
 fn settle_and_look(net: &mut Net) {
     let is_fresh = |net: &Net| {
         net.nodes.values().all(|node| {
@@ -154,7 +156,7 @@ fn a_node_that_is_cut_off_grows_stale_and_its_neighbour_tells_what_it_wrote() {
         net.advance(ms(100));
     }
     assert_eq!(as_of(&net), Some(before), "cut off, nothing new is known");
-    // Node 2 is removed everywhere; only node 3 has what it wrote.
+    // Remove node 2 from the cluster, so that only node 3 has its write.
     net.cut(2, 3);
     net.remove(1, 2);
     net.remove(3, 2);

@@ -1,15 +1,14 @@
-//! Deciding when this node holds what it is about to serve.
+//! Decides when this node has synced the partitions that it gains in the next layout.
 //!
-//! For each partition it asks the replicas that serve it what they hold (their
-//! *sync points*), once both sides know of the layout. Then push, gossip, log and
-//! transfer bring the entries, as always. A partition has synced when this node
-//! has reached the points of a majority of one group of replicas: it meets every
-//! acknowledged write. For a while it waits for the other connected ones as well,
-//! so that a read at one replica misses less after the change than before.
+//! Once both nodes know the layout, this node asks each serving replica for its latest entries, called its
+//! *sync point*. Push, gossip, catch-up and transfers then deliver the entries as usual. A partition is
+//! synced when this node has reached the sync points of a majority of one replica group, because that
+//! majority overlaps the quorum of every acknowledged write. The node also waits briefly for the other
+//! connected replicas, so that single-replica reads miss fewer writes after the change.
 //!
-//! A replica that counts confirmations does not count those of peers that know a
-//! newer layout than itself ([`Message::LayoutVersion`]). So no write can be
-//! acknowledged by the old replicas alone after they have given their points.
+//! A writer ignores confirmations from peers that know a newer layout than it does
+//! ([`Message::LayoutVersion`]). The old replicas alone therefore cannot acknowledge a write after they have
+//! reported their sync points.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,41 +19,42 @@ use sojourn_model::session::{Partition, ReplicaId, VersionVector};
 use super::{Context, Core, Effect, Held, Message};
 use crate::vectors::PartitionVectors;
 
-/// A point that does not come nearer for so many `gossip_stall_ms` lies beyond a
-/// hole that nobody can fill: the records are transferred.
+/// How long a sync point may make no progress before the records are transferred instead, in multiples of
+/// `gossip_stall_ms`. Such a sync point is assumed to lie beyond a gap that no node can fill.
 const STALLS_MAX: u32 = 5;
 
-/// How long connected replicas beyond a majority are waited for, in `gossip_stall_ms`.
+/// How long to wait for the remaining connected replicas after reaching a majority, in multiples of
+/// `gossip_stall_ms`.
 const OTHERS_STALLS: u32 = 5;
 
-/// How often the membership is told, in `gossip_stall_ms`.
+/// The time between reports of a completed sync to the membership, in multiples of `gossip_stall_ms`.
 const REPORT_STALLS: u32 = 2;
 
-/// What this node must hold to serve the next layout.
+/// This node's progress in syncing the partitions that it gains in the next layout.
 pub(super) struct Sync {
     layout_version: u64,
     partitions: BTreeMap<Partition, Syncing>,
     next_report: Duration,
 }
 
-/// One partition.
+/// The sync progress of one partition.
 struct Syncing {
-    /// The groups of replicas; a majority of any one is enough.
+    /// The groups of replicas to sync from. A majority of any one group is sufficient.
     groups: Vec<Vec<ReplicaId>>,
     points: BTreeMap<ReplicaId, Point>,
-    /// Since when a majority has been reached.
+    /// When this node first reached the sync points of a majority.
     enough_since: Option<Duration>,
     done: bool,
 }
 
-/// What a replica held when it was asked.
+/// The entries that a replica had when it received the sync request, and this node's progress toward them.
 struct Point {
     vector: VersionVector,
     reached: bool,
-    /// How many of its entries are missing here, and since when.
+    /// The number of the sync point's entries that this node lacked at the last check.
     lacking: u64,
     since: Duration,
-    /// A transfer from the replica that began after the point was given is under way.
+    /// Whether a transfer from the replica is in progress that started after this sync point was received.
     transfer: bool,
 }
 
@@ -67,14 +67,14 @@ impl Syncing {
         self.points.get(&replica).is_some_and(|point| point.reached)
     }
 
-    /// A majority of one group has been reached.
+    /// Returns whether this node has reached the sync points of a majority of any one group.
     fn is_enough(&self, me: ReplicaId) -> bool {
         let reached = |replica: &&ReplicaId| **replica == me || self.has_reached(**replica);
         self.groups.iter().any(|group| group.iter().filter(reached).count() >= majority(group.len()))
     }
 
-    /// Nobody has to be waited for any longer: not those that cannot be reached,
-    /// and at most `patience` for the others.
+    /// Returns whether the partition is synced. This requires a majority, after which the other connected
+    /// replicas are awaited for at most `straggler_wait`.
     fn is_done(
         &mut self,
         me: ReplicaId,
@@ -103,7 +103,8 @@ impl Point {
 }
 
 impl Core {
-    /// Follows the topology: another layout is synced from the beginning.
+    /// Updates the set of partitions to sync from the topology. A new layout version restarts the sync from
+    /// the beginning.
     pub(super) fn plan_sync(&mut self) {
         let layout_version = self.topology.layout_version();
         let partitions = self.topology.to_sync();
@@ -117,14 +118,14 @@ impl Core {
         }
     }
 
-    /// Tells all peers that from here on this node knows the layout.
+    /// Notifies all connected peers of the newest layout version that this node knows.
     pub(super) fn announce_layout(&self, context: &mut Context<'_>) {
         for (id, _) in self.peers.iter().filter(|(_, peer)| peer.link.is_some()) {
             context.send(*id, Message::LayoutVersion(self.topology.layout_version()));
         }
     }
 
-    /// Asks connected replicas for the points that are still missing.
+    /// Requests the missing sync points from connected replicas.
     pub(super) fn request_sync(&self, context: &mut Context<'_>) {
         let Some(sync) = &self.sync else { return };
         let mut wanted: BTreeMap<ReplicaId, Vec<Partition>> = BTreeMap::new();
@@ -140,7 +141,8 @@ impl Core {
         }
     }
 
-    /// A peer asks what this node holds. Unless this node knows the layout, it will be asked again.
+    /// Responds to a sync request with this node's latest entries. Ignores the request if this node does not
+    /// know the layout yet; the peer retries later.
     pub(super) fn sync_request(
         &self,
         from: ReplicaId,
@@ -157,7 +159,7 @@ impl Core {
         context.send(from, Message::SyncPoint { layout_version, vectors });
     }
 
-    /// A replica says what it holds.
+    /// Records a replica's sync points, and checks whether the sync is complete.
     pub(super) fn sync_point(
         &mut self,
         from: ReplicaId,
@@ -172,12 +174,14 @@ impl Core {
             let Some(syncing) = sync.partitions.get_mut(&partition) else { continue };
             let since = context.now;
             let point = Point { vector, reached: false, lacking: u64::MAX, since, transfer: false };
+            // Keep the first sync point. Replacing it with newer ones would move the target under constant
+            // writes.
             syncing.points.entry(from).or_insert(point);
         }
         self.check_sync(context);
     }
 
-    /// Looks how far this node has come, and says so once it is there.
+    /// Updates the progress of each partition, and emits `Effect::Synced` once all partitions are synced.
     pub(super) fn check_sync(&mut self, context: &mut Context<'_>) {
         let stall = Duration::from_millis(self.config.gossip_stall_ms);
         let Some(mut sync) = self.sync.take() else { return };
@@ -225,15 +229,18 @@ impl Core {
         }
     }
 
-    /// All that a replica held when it gave its point has come as records.
+    /// Marks a replica's sync point as reached if a transfer from that replica has completed.
     pub(super) fn sync_transferred(&mut self, partition: Partition, from: ReplicaId, complete: bool) {
         if let Some(point) = self.point(partition, from) {
+            // A transfer that started before the sync point was received may lack some of its entries, so it
+            // does not count.
             point.reached |= complete && point.transfer;
             point.transfer = false;
         }
     }
 
-    /// How many partitions this node must hold before the next layout serves, and how many it does.
+    /// Returns the number of partitions that this node must sync for the next layout, and how many of them
+    /// are synced. Returns `None` if there is nothing to sync.
     #[must_use]
     pub fn sync_progress(&self) -> Option<(usize, usize)> {
         let partitions = &self.sync.as_ref()?.partitions;

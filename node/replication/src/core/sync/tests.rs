@@ -21,7 +21,8 @@ fn has_reported(net: &Net, node: u16) -> bool {
     !net.nodes[&node].reports.is_empty()
 }
 
-/// Region `r0` goes from nodes 1 to 4 to nodes 1, 2 and 5; `r1` stays.
+/// Returns a layout change in which region `r0` moves from nodes 1 to 4 to nodes 1, 2 and 5. Region `r1` is
+/// unchanged.
 fn change() -> Layout {
     layout(1, &[&[1, 2, 3, 4], &[6, 7]]).toward(layout(2, &[&[1, 2, 5], &[6, 7]]))
 }
@@ -69,8 +70,8 @@ fn a_fifth_node_joins_under_load_and_holds_what_a_majority_held() {
         net.quiet_until("synced", A_MINUTE, |net| has_reported(net, 5));
         let (version, held) = &net.nodes[&5].reports[0];
         assert_eq!(*version, 2);
-        // All that three of the four old replicas held when they learned of the change:
-        // the third highest number of each origin.
+        // Compute the writes that three of the four old replicas had when they learned of the change. For
+        // each origin, that is the third-highest sequence number.
         let mut acknowledged = PartitionVectors::new();
         for partition in (0..4).map(Partition) {
             for origin in (1..=7).map(origin) {
@@ -169,7 +170,7 @@ fn what_lies_beyond_a_hole_comes_by_transfer() {
     for node in 1..=4 {
         net.learn(node, &layout(1, &[&[1, 2, 3]]));
     }
-    // Node 3 is dead for good: of what it wrote only the second entry ever left it.
+    // Node 3 fails permanently, and only the second of its two writes reaches other nodes.
     net.write(3, 0, 10);
     net.write(3, 0, 10);
     let second = net.nodes[&3].log.entry(Partition(0), origin(3), 2);
@@ -221,7 +222,7 @@ fn what_a_node_wrote_while_it_was_away_is_handed_over() {
     assert!(!net.have_all(&[5]));
     net.quiet_until("handed over", A_MINUTE, |net| net.have_all(&[1, 2, 5, 6, 7]));
     net.settle();
-    // Silent once all know that there is nothing left to hand over.
+    // Once the handover is confirmed, the former replica stops sending version vectors.
     let mut rng: StdRng = sojourn_base::env::SeedableRng::seed_from_u64(1);
     net.advance(Duration::from_secs(1));
     net.settle();

@@ -1,4 +1,4 @@
-//! Nodes on loopback. In place of TLS each connection begins with the caller's name.
+//! A test cluster on loopback. Instead of using TLS, each connection starts with the caller's node name.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -112,7 +112,7 @@ impl Cluster {
         Self::start_with(regions, Memory::new).await
     }
 
-    /// Starts a node again with an empty memory.
+    /// Restarts the node at `index` on the same address, with an empty replica.
     pub(super) async fn restart(&mut self, index: usize) {
         self.nodes[index].stop();
         let id = u16::try_from(index + 1).unwrap();
@@ -173,7 +173,7 @@ fn node<R: Replica>(
     Environment::real().spawn.spawn(
         "test.server",
         Box::pin(async move {
-            // Without grace, like a crash.
+            // Skip the graceful shutdown, to simulate a crash.
             tokio::select! {
                 _ = serving => {}
                 () = stopped.cancelled() => {}
@@ -183,7 +183,7 @@ fn node<R: Replica>(
     TestNode { memory, replication, server, _membership: sender }
 }
 
-/// No layout changes here.
+/// A `SyncReports` stub that fails every report, because these tests never change the layout.
 struct Unreported;
 
 #[async_trait::async_trait]
@@ -193,6 +193,7 @@ impl SyncReports for Unreported {
     }
 }
 
+/// Opens plain TCP channels that first send this node's name, in place of a certificate.
 struct NamedChannels(String);
 
 impl PeerChannels for NamedChannels {
@@ -257,7 +258,7 @@ impl AsyncWrite for Named {
     }
 }
 
-/// Answers a touch with the length of its session id.
+/// A forward handler that responds to each touch request with the length of its session ID.
 struct Lengths;
 
 impl ForwardHandler for Lengths {

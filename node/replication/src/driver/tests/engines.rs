@@ -1,4 +1,4 @@
-//! The real engine on simulated disks, over loopback.
+//! Tests of replication over loopback with the real engine on simulated disks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -87,7 +87,8 @@ async fn concurrent_writes_of_all_regions_meet() {
     assert_eq!(digests()[0].records, 1);
 }
 
-/// Different sessions and values, so that compression finds only what real traffic repeats.
+/// Uses different sessions and random values, so that compression only removes what real traffic would
+/// repeat.
 #[tokio::test]
 async fn one_changed_field_stays_small() {
     let cluster = cluster(&["eu"]).await;
@@ -121,8 +122,8 @@ async fn one_changed_field_stays_small() {
     assert!(alone <= 64 && together <= 45, "alone {alone}, of 100 together {together}");
 }
 
-/// The same write to a session up to a day older. The first ones are seconds
-/// apart, the others milliseconds: what piles up for one batch does so in a moment.
+/// Returns a copy of `entry` with realistic timestamps. The session becomes up to a day older. The first
+/// writes are a second apart, and later ones milliseconds apart, as they would be within one batch.
 fn aged(entry: &LogEntry, position: u64) -> Arc<LogEntry> {
     let (shape, mut own) = split(&entry.fragment, entry.seq).unwrap();
     own.created -= (position * 7_919_993 % 86_400_000) << 16;

@@ -1,4 +1,4 @@
-//! Looking for what this node does not know, over real links; some peers are made to misbehave.
+//! Tests of lookups for unknown sessions over real links, with injected peer faults.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,13 +20,13 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const FIRST: SecretHash = SecretHash::FIRST;
 const STATE: Bytes = Bytes::from_static(b"full state");
 
-/// Counts the keys of each question on its way to the real peers.
+/// A `Peers` wrapper that records the number of keys in each fetch request, and can inject peer faults.
 struct Watched {
     replication: Arc<Replication>,
     questions: Mutex<BTreeMap<ReplicaId, Vec<usize>>>,
-    /// It never answers.
+    /// A peer that never responds.
     silent: Option<ReplicaId>,
-    /// Its answers have room for one state.
+    /// A peer whose responses include the state of only the first key, as if they had reached the size limit.
     narrow: Option<ReplicaId>,
 }
 
@@ -78,7 +78,8 @@ impl Seeker {
         self.lookups.ask((key, shown), PATIENCE, missing).await
     }
 
-    /// Asks for a session that is held here and has ended at a time, unless it was used elsewhere.
+    /// Looks up a session that exists locally and has been idle since `idle_from_ms`, unless another region
+    /// has used it.
     async fn ask_idle(&self, key: Key, idle_from_ms: u64) -> Result<(), Unknown> {
         let idle = || async move { Some(Doubt { idle_from_ms: Some(idle_from_ms) }) };
         self.lookups.ask((key, FIRST), PATIENCE, idle).await
@@ -101,7 +102,7 @@ async fn the_first_answer_that_has_it_is_enough_and_a_silent_region_was_not_aske
     cluster.linked().await;
     cluster.nodes[1].memory.put_state(key(3), &STATE);
     let seeker = Seeker::new(&cluster.nodes[0], 100, Some(3), None);
-    // The region that is silent is not waited for: its answer would never come.
+    // A successful lookup must not wait for the unresponsive region.
     let found = tokio::select! {
         biased;
         found = seeker.ask(key(3), FIRST) => found,
@@ -120,7 +121,8 @@ async fn the_rest_of_a_record_comes_from_whoever_answers_though_a_neighbour_is_s
     cluster.linked().await;
     cluster.nodes[2].memory.put_state(key(3), &STATE);
     let seeker = Seeker::new(&cluster.nodes[0], 1, Some(2), None);
-    // Made-up ids have used up their bound, and none of that holds up a record that is there.
+    // This lookup uses up the rate limit for unknown IDs. The limit must not delay the completion of partial
+    // records.
     assert_eq!(seeker.ask(key(3), SecretHash([1; 16])).await, Ok(()));
     for number in [3, 2] {
         cluster.nodes[2].memory.put_state(key(number), &STATE);
@@ -139,7 +141,7 @@ async fn who_was_heard_after_a_session_had_lain_idle_is_not_asked() {
     let now_ms = Environment::real().clock.wall_ms();
     let is_heard = || seeker.watched.fresh_as_of(Partition(3)).values().all(Option::is_some);
     eventually("us has told what it holds", is_heard).await;
-    // Clocks may be off by half a second each.
+    // Each clock may be off by half a second, so use a much earlier time.
     assert_eq!(seeker.ask_idle(key(3), now_ms - 60_000).await, Err(Unknown::Everywhere));
     assert!(seeker.questions().is_empty());
     assert_eq!(seeker.ask_idle(key(3), now_ms).await, Err(Unknown::Unasked(vec!["us".into()])));
@@ -156,7 +158,7 @@ async fn callers_of_one_id_share_a_look_up_and_its_outcome_is_remembered() {
         assert_eq!(seeker.lookups.known(&(key(3), FIRST)), Some(Unknown::Everywhere));
     }
     assert_eq!(seeker.questions(), [[1]]);
-    // Another secret may be of a rotation that was made since.
+    // A different secret is not served from the cache, because the session may have been rotated since.
     assert_eq!(seeker.ask(key(3), SecretHash([1; 16])).await, Err(Unknown::Everywhere));
     assert_eq!(seeker.questions(), [[1, 1]]);
 }
@@ -169,7 +171,7 @@ async fn many_ids_share_messages_and_beyond_the_bound_nobody_is_denied() {
     let asked = join_all((0..1_000).map(|number| seeker.ask(made_up(number), FIRST))).await;
     let (denied, refused): (Vec<_>, Vec<_>) =
         asked.into_iter().partition(|asked| *asked == Err(Unknown::Everywhere));
-    // A few more than the burst: time goes on while they are asked for.
+    // Slightly more lookups than the burst size can pass, because the rate limiter refills during the test.
     assert!((600..1_000).contains(&denied.len()), "{}", denied.len());
     assert!(refused.iter().all(|refused| *refused == Err(Unknown::TooMany)));
     for questions in seeker.questions() {

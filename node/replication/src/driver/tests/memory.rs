@@ -1,4 +1,4 @@
-//! A copy of the sessions in memory.
+//! An in-memory `Replica` implementation for tests.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ impl Memory {
         self.inner.lock().log.values().map(BTreeMap::len).sum()
     }
 
-    /// Drops the log of a partition, as if it were long ago.
+    /// Deletes the log entries of `partition` but keeps its version vector, as log truncation does.
     pub(super) fn truncate(&self, partition: Partition) {
         let mut inner = self.inner.lock();
         let vector = inner.vector(partition);

@@ -1,4 +1,5 @@
-//! Real links over loopback; the engine is a map in memory.
+//! Tests of the replication driver with real gRPC links over loopback, mostly with an in-memory replica
+//! instead of the engine.
 
 mod cluster;
 mod engines;
@@ -53,11 +54,12 @@ async fn what_was_written_before_a_node_leaves_is_at_its_peers() {
     leaving.replication.shutdown().await;
     assert_eq!(cluster.nodes[1].memory.entries(), 200);
     assert_eq!(cluster.nodes[2].memory.entries(), 200);
-    // Nobody is waited for who is not there.
+    // The flush does not wait for a peer that has shut down.
     cluster.nodes[1].replication.handed_over().await;
 }
 
-/// On a machine that is busy while the node stops, its last writes are pushed late.
+/// If the machine is busy during shutdown, the push task sees the last writes late. The flush must still wait
+/// for them.
 #[tokio::test]
 async fn a_node_waits_for_writes_that_are_pushed_late_too() {
     let cluster = Cluster::start(&["eu", "eu"]).await;

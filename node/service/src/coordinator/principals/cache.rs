@@ -1,4 +1,4 @@
-//! What a record says, kept for as long as the record stays the same.
+//! Caches the decoded form of a record until the record changes.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,10 +7,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use sojourn_model::session::Key;
 
-/// Records that are kept read; beyond that all are forgotten at once.
+/// The maximum number of cached records. A full cache is cleared completely.
 const ENTRIES_MAX: usize = 4_096;
 
-/// Remembers what was read from a record.
+/// A cache of values that were decoded from records.
 pub(super) struct Cache<T>(Mutex<HashMap<Key, (Bytes, Arc<T>)>>);
 
 impl<T> Default for Cache<T> {
@@ -20,8 +20,10 @@ impl<T> Default for Cache<T> {
 }
 
 impl<T> Cache<T> {
-    /// What `read` makes of a record. The same bytes are the same memory: the cache
-    /// holds on to them, so that no other record can take their place.
+    /// Returns the cached value for `state`, or calls `decode` and caches its result.
+    ///
+    /// Records are compared by address and length. This is safe because the cache keeps a reference to the
+    /// bytes, so no other record can reuse their memory.
     pub(super) fn get<E>(
         &self,
         key: Key,

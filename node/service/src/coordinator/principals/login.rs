@@ -1,4 +1,4 @@
-//! A login: it remembers its principal's logouts, and is listed.
+//! Maintains a principal's session list on login, logout and eviction.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use crate::coordinator::validity::ended_by_principal;
 use crate::coordinator::write::{Plan, login_of};
 use crate::coordinator::{Coordinator, Deadline, Target, Terms, check_principal};
 
-/// Longest name of a device, in bytes.
+/// The maximum length of a device name, in bytes.
 const DEVICE_BYTES_MAX: usize = 128;
 
-/// A login that is about to be written.
+/// A login that must be added to its principal's session list before the session is written.
 pub struct Login {
     namespace: String,
     target: Target,
@@ -42,7 +42,7 @@ impl Login {
     }
 }
 
-/// A session in its principal's list.
+/// Identifies a session's entry in its principal's session list.
 pub struct Listing {
     namespace: String,
     principal: String,
@@ -55,7 +55,7 @@ impl Listing {
     }
 }
 
-/// The change of a principal that permanently ends its sessions above the limit.
+/// A change to a principal's record that permanently revokes the sessions above its session limit.
 pub struct Eviction {
     namespace: String,
     principal: String,
@@ -76,13 +76,14 @@ pub(in crate::coordinator) fn check_device(device: &str) -> Result<(), Failure> 
         .with("actual", device.len()))
 }
 
-/// A limit on sessions needs the whole list, which that limit keeps short.
+/// Returns how much of a principal a login or logout must load. A session limit needs the whole list, but
+/// also keeps that list short.
 fn scope_of(key: Key, sessions_max: usize) -> Scope {
     if sessions_max > 0 { Scope::Whole } else { Scope::Session(key) }
 }
 
 impl Coordinator {
-    /// The whole principal, from disk if necessary.
+    /// Loads a principal with its whole session list, from disk if necessary.
     pub(super) async fn load_principal(
         &self,
         namespace: &str,
@@ -104,7 +105,8 @@ impl Coordinator {
         Ok(principal.await?.unwrap_or_default())
     }
 
-    /// When a session's login was added to its principal's list, if it is listed.
+    /// Returns the login time in a session's list entry, in milliseconds since the Unix epoch, or `None` if
+    /// the session is not listed.
     pub async fn listed_login_ms(
         &self,
         namespace: &str,
@@ -116,10 +118,10 @@ impl Coordinator {
         Ok(principal.newest_first(now_ms).find(|entry| entry.key == key).map(|entry| entry.login_ms))
     }
 
-    /// Adds a login to its principal's list, and returns the principal's logouts that it has seen.
+    /// Adds a login to its principal's session list, and returns the principal's known global logouts.
     ///
     /// # Errors
-    /// The engine would reject the write, or the principal has as many sessions as the policy allows.
+    /// The engine would reject the write, or the principal has reached the policy's session limit.
     pub(in crate::coordinator) async fn begin_login(
         &self,
         login: &Login,
@@ -127,11 +129,12 @@ impl Coordinator {
     ) -> Result<VersionVector, Failure> {
         let name = login_of(&login.command).unwrap_or_default();
         if !name.is_empty() {
-            // With a name that no other request accepts, a global logout would be impossible.
+            // If other requests rejected this name, a global logout of the principal would be impossible.
             check_principal(name)?;
         }
         let policy = self.load_policy(&login.namespace).await?;
-        // A login may evict the principal's oldest session, so one that will be rejected is rejected first.
+        // A login may evict the principal's oldest session, so first check that the engine would accept the
+        // write.
         if policy.sessions_max() > 0
             && let Err(error) = self.engine.check(login.target.key, &login.command, &login.options).await
         {
@@ -141,7 +144,8 @@ impl Coordinator {
         self.list_login(&listing, &login.device, login.deadline_ms, deadline).await
     }
 
-    /// The part of [`Self::begin_login`] that writes the list. `deadline_ms` is the session's absolute deadline.
+    /// Writes a login's list entry, enforcing the session limit. Returns the principal's known global
+    /// logouts. `deadline_ms` is the session's absolute deadline.
     pub(in crate::coordinator) async fn list_login(
         &self,
         listing: &Listing,
@@ -159,13 +163,15 @@ impl Coordinator {
         let principal = self.load_scope(namespace, name, scope_of(key, sessions_max), now_ms).await?;
         let (own, others): (Vec<&Entry>, Vec<&Entry>) =
             principal.newest_first(now_ms).partition(|entry| entry.key == key);
+        // Entries of expired or revoked sessions still count toward the limit, so remove those before
+        // rejecting the login or evicting a valid session.
         let over = self.over(&principal, name, &policy, &others, now_ms, deadline).await;
         if policy.on_sessions_max() == OnSessionsMax::Refuse && over.len() < excess(&policy, others.len()) {
             let message = "the principal has reached the session limit of the namespace's policy";
             let failure = Failure::new(Reason::TooManySessions, message);
             return Err(failure.with("limit", sessions_max).with("actual", others.len() - over.len() + 1));
         }
-        // A step-up that does not name the device is made on the one that the session has.
+        // A step-up without a device name keeps the device of the previous login.
         let device = match own.first() {
             Some(before) if device.is_empty() => before.device.clone(),
             _ => device.into(),
@@ -177,7 +183,7 @@ impl Coordinator {
         Ok(principal.epoch())
     }
 
-    /// Carries the line of a session over into its principal's record of the current period.
+    /// Copies a session's list entry into its principal's record for the current period.
     pub(in crate::coordinator) async fn list_again(
         &self,
         listing: &Listing,
@@ -199,7 +205,8 @@ impl Coordinator {
     ) -> Result<(), Failure> {
         let listed = self.change_principal(namespace, principal, changes, Terms::default(), deadline).await;
         match listed.map(drop) {
-            // Too many logins for the list: the session is none the less safe to end, by its epoch.
+            // The list is full, but the login can proceed: a global logout also revokes sessions that are not
+            // listed.
             Err(failure) if failure.reason() == Reason::LimitExceeded => {
                 sojourn_base::warn!(
                     "a login was not added to its principal's session list because the list is full"
@@ -210,7 +217,8 @@ impl Coordinator {
         }
     }
 
-    /// Ends for good those that are one too many. They are over all the same if this fails.
+    /// Permanently records the eviction of sessions above the limit. If the write fails, they stay invalid
+    /// only while they exceed the limit.
     pub(super) async fn settle(&self, namespace: &str, principal: &str, changes: Changes) {
         let deadline = Deadline::after(None, &self.config, &*self.env.clock);
         let terms = Terms::default();
@@ -230,7 +238,8 @@ impl Coordinator {
         ended_by_principal(&Ended::BySessionsMax)
     }
 
-    /// Removes a session from its principal's list. A failure does not make the session valid again.
+    /// Removes a session from its principal's session list. Errors are ignored, because a leftover entry does
+    /// not make the session valid again.
     pub(in crate::coordinator) async fn unlist(&self, listing: &Listing, deadline: Deadline) {
         let Listing { namespace, principal: name, key } = listing;
         let Ok(now_ms) = self.engine.trusted_wall_ms() else { return };
@@ -247,7 +256,7 @@ impl Coordinator {
         }
     }
 
-    /// Changes a principal's record of now.
+    /// Applies `changes` to the principal's record for the current period, creating the record if necessary.
     pub(super) async fn change_principal(
         &self,
         namespace: &str,
@@ -269,7 +278,7 @@ impl Coordinator {
         self.put(key, create, terms, deadline).await
     }
 
-    /// Changes a record of the global partition, or makes it.
+    /// Updates a record in the global partition, or creates it if it does not exist.
     pub(in crate::coordinator) async fn put(
         &self,
         key: Key,
@@ -285,7 +294,7 @@ impl Coordinator {
             written => return written,
         }
         match self.write(target, Command::Create(create.clone()), terms(), deadline).await {
-            // Another call has made it meanwhile.
+            // A concurrent request has created the record, so retry the update.
             Err(failure) if failure.reason() == Reason::SessionExists => {}
             written => return written,
         }

@@ -1,4 +1,4 @@
-//! Principals: who is logged in where, and whether a login still holds.
+//! Manages principals: their session lists, session limits and logouts.
 
 mod cache;
 mod login;

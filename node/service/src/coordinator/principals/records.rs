@@ -1,4 +1,4 @@
-//! Reading records of the global partition, which this node holds.
+//! Reads and caches the principal and policy records in this node's copy of the global partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,45 +19,46 @@ use super::cache::Cache;
 use crate::coordinator::progress::Loaded;
 use crate::coordinator::{Attempt, Wait};
 
-/// How long a call waits for a record that this node's disk has lost.
+/// How long a request waits for other replicas to supply a record that this node's disk has lost.
 const FETCH_MAX: Duration = Duration::from_secs(1);
 
-/// Namespaces of which the policy is kept; beyond that all are forgotten at once.
+/// The maximum number of namespaces with a cached policy. A full cache is cleared completely.
 const NAMESPACES_MAX: usize = 1_024;
 
-/// Reads principals and policies.
+/// Reads principals and policies from the global partition, and caches their decoded form.
 pub(in crate::coordinator) struct Records {
     engine: Arc<Engine>,
     lookups: Arc<Lookups>,
     secret: [u8; 32],
     principals: Cache<Principal>,
-    /// Without their lists of sessions.
+    /// Principals that were decoded without their session lists.
     logouts: Cache<Principal>,
     policies: Cache<Policy>,
-    /// What sessions may hold where no policy says otherwise.
+    /// The session limits that apply unless a namespace's policy overrides them.
     limits: SessionLimits,
-    /// Each call needs the one of its namespace.
+    /// The effective policy of each namespace, cached because every request needs it.
     namespaces: RwLock<BTreeMap<String, Arc<PolicyInForce>>>,
 }
 
-/// A namespace's policy as it was last read.
+/// A namespace's policy and the session limits that result from it, as of one revision of its record.
 pub(in crate::coordinator) struct PolicyInForce {
     pub(in crate::coordinator) policy: Arc<Policy>,
-    /// What a session may hold by it.
+    /// The node's session limits, with the policy applied.
     pub(in crate::coordinator) limits: Arc<SessionLimits>,
     key: Key,
     revision: u64,
 }
 
-/// How much of a principal a caller needs.
+/// How much of a principal's data to load.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::coordinator) enum Scope {
-    /// All of it, including its list of sessions.
+    /// Everything, including the whole session list.
     Whole,
-    /// Only the records that end sessions. Most principals have none, which a filter shows without a disk read.
+    /// Only the records that revoke sessions. Most principals have none, which a Bloom filter shows without a
+    /// disk read.
     Logouts,
-    /// Its logouts, and the listed sessions that matter to the login or logout of one session where their number has no
-    /// limit: that session, those that have expired, and logins that are not in the past.
+    /// The logouts, and only the list entries that this session's login or logout needs if there is no
+    /// session limit: its own entry, expired entries, and entries whose login time is not in the past.
     Session(Key),
 }
 
@@ -76,12 +77,13 @@ impl Records {
         Place { secret: &self.secret, namespace, principal }
     }
 
-    /// The record of a namespace's policy.
+    /// Returns the key of the record that stores a namespace's policy.
     pub(in crate::coordinator) fn policy_key(&self, namespace: &str) -> Key {
         Policy::key(&self.secret, namespace)
     }
 
-    /// A principal; `None` if it has no record within the scope.
+    /// Returns a principal, merged from its records for all relevant periods, or `None` if it has no record
+    /// within `scope`.
     pub(in crate::coordinator) fn principal(
         &self,
         place: Place<'_>,
@@ -95,6 +97,7 @@ impl Records {
             let state =
                 self.engine.try_state(key).map_or_else(|| loaded.copy_of_state(key, Wait::Directory), Ok);
             let Some(state) = state? else { continue };
+            // The filter has false positives, so check that the record really revokes a session.
             if scope == Scope::Logouts && matches!(ends_any(&state, &DecodeLimits::default()), Ok(false)) {
                 continue;
             }
@@ -112,7 +115,7 @@ impl Records {
         })
     }
 
-    /// A namespace's policy.
+    /// Returns a namespace's effective policy, from the cache if its record has not changed.
     pub(in crate::coordinator) fn policy(
         &self,
         namespace: &str,
@@ -124,7 +127,7 @@ impl Records {
             return Ok(Arc::clone(known));
         }
         let key = self.policy_key(namespace);
-        // Before the record is read, so that the next call sees a change that comes meanwhile.
+        // Get the revision before reading the record, so that the next request notices a concurrent change.
         let revision = filter.revision(&key);
         let Some(state) = self.engine.try_state(key) else {
             // The request's copy may be older than the revision, so it is not cached.
@@ -155,7 +158,8 @@ impl Records {
         let is_lost = |read: &Result<_, _>| matches!(read, Err(EngineError::Refused(StepError::Partial)));
         let mut read = self.engine.read(key).await;
         if is_lost(&read) {
-            // This node's disk has lost it. Without it nobody could say what has ended, so it is fetched first.
+            // Without the record, this node cannot tell which sessions were revoked, so fetch it before
+            // continuing.
             let is_still_lost = || async { is_lost(&self.engine.read(key).await) };
             self.lookups.complete((key, SecretHash::FIRST), FETCH_MAX, is_still_lost).await;
             read = self.engine.read(key).await;

@@ -1,4 +1,4 @@
-//! A principal's sessions: listing them, ending one, ending all.
+//! Lists a principal's sessions, and revokes one or all of them.
 
 use std::time::Duration;
 
@@ -14,41 +14,42 @@ use crate::coordinator::checks::{check_namespace, check_principal, check_reason}
 use crate::coordinator::validity::{Purpose, check_record};
 use crate::coordinator::{Coordinator, Deadline, Receipt, ReceiptWait, Target, Terms, WriteOptions};
 
-/// A principal of a namespace.
+/// Identifies a principal by its namespace and name.
 #[derive(Clone, Copy)]
 pub struct PrincipalName<'a> {
-    /// The namespace.
+    /// The namespace that the principal belongs to.
     pub namespace: &'a str,
-    /// The principal's name in it.
+    /// The principal's name within the namespace.
     pub principal: &'a str,
 }
 
 /// One of a principal's sessions. All times are in milliseconds since the Unix epoch.
 #[derive(Clone)]
 pub struct ListedSession {
-    /// The session.
+    /// The session key.
     pub key: Key,
     /// When the principal logged in.
     pub login_at_ms: u64,
-    /// When the session ends whatever happens.
+    /// When the session expires regardless of use.
     pub absolute_deadline_ms: u64,
-    /// The region of the login.
+    /// The region in which the principal logged in.
     pub region: String,
-    /// The device of the login; empty: not known.
+    /// The device name given at login. Empty if unknown.
     pub device: String,
-    /// When the session was created; 0: it cannot be read now, as the last two.
+    /// When the session was created. 0 if the session's record is unavailable, in which case `last_seen_ms`
+    /// and `level` are also 0.
     pub created_at_ms: u64,
-    /// The session's last known use.
+    /// When the session was last touched, as far as is known.
     pub last_seen_ms: u64,
-    /// The level of the login.
+    /// The login's assurance level.
     pub level: u32,
 }
 
 impl Coordinator {
-    /// The live sessions of a principal, the newest login first.
+    /// Returns a principal's valid sessions, with the newest login first.
     ///
     /// # Errors
-    /// The principal's record cannot be read now.
+    /// The principal's record cannot be read.
     pub async fn list_sessions(
         &self,
         of: PrincipalName<'_>,
@@ -59,6 +60,8 @@ impl Coordinator {
         let now_ms = self.engine.trusted_wall_ms()?;
         let principal = self.load_principal(of.namespace, of.principal, now_ms).await?;
         let policy = self.load_policy(of.namespace).await?;
+        // Persist evictions before reporting them, or an omitted session could become valid again when a
+        // newer one ends.
         let ended = principal.settle(policy.sessions_max(), now_ms);
         if !ended.change_sets.is_empty() {
             self.settle(of.namespace, of.principal, ended).await;
@@ -70,7 +73,8 @@ impl Coordinator {
         Ok(sessions)
     }
 
-    /// A session that is listed; none if it is over or is another principal's by now.
+    /// Adds the details from the session's record to a list entry. Returns `None` if the session is no longer
+    /// valid or now belongs to another principal.
     async fn listed(
         &self,
         of: PrincipalName<'_>,
@@ -91,6 +95,7 @@ impl Coordinator {
             level: 0,
         };
         let wait = deadline.left_to_wait(&*self.env.clock);
+        // If the record is unavailable, the session may still be valid, so list it without the details.
         let Ok(state) = self.find(self.by_key(entry.key), wait).await else { return Ok(Some(listed)) };
         let Some(state) = state else { return Ok(None) };
         let mut view = SessionView::open(&state, &self.decode_limits)?;
@@ -104,10 +109,10 @@ impl Coordinator {
         Ok(Some(listed))
     }
 
-    /// Whether a session may be used, where the caller shows its key alone.
+    /// Returns whether the session with this key is valid, without checking a session ID.
     ///
     /// # Errors
-    /// That cannot be told now.
+    /// This node is catching up, or the session, its policy or its principal cannot be read.
     pub async fn is_live_by_key(&self, key: Key, deadline: Deadline) -> Result<bool, Failure> {
         self.require_current().await?;
         let target = self.by_key(key);
@@ -117,7 +122,8 @@ impl Coordinator {
         }
     }
 
-    /// A session's state, here or merged from other replicas; none if nobody holds it.
+    /// Returns a session's state, or `None` if it has no record. If this node does not serve the partition,
+    /// merges the states of a local quorum.
     pub(super) async fn find(&self, target: Target, wait: Duration) -> Result<Option<Bytes>, Failure> {
         if self.router.is_here(target.partition) {
             return Ok(self.engine.read(target.key).await?.map(|record| record.state));
@@ -129,7 +135,7 @@ impl Coordinator {
         Ok(Session::merged(states, &self.decode_limits)?.map(|session| session.encode()))
     }
 
-    /// Ends one session of a principal for ever.
+    /// Permanently revokes one of a principal's sessions.
     ///
     /// # Errors
     /// The principal has no such session, or the write failed.
@@ -146,6 +152,7 @@ impl Coordinator {
         check_reason(reason)?;
         let now_ms = self.engine.trusted_wall_ms()?;
         let mut principal = self.load_principal(of.namespace, of.principal, now_ms).await?;
+        // The login may have happened on another node and not have replicated yet.
         if !principal.lists(&key, now_ms) {
             self.find_login(of, &key, now_ms, deadline).await?;
             let now_ms = self.engine.trusted_wall_ms()?;
@@ -156,10 +163,10 @@ impl Coordinator {
         self.end(of, changes, options, wait, deadline).await
     }
 
-    /// Looks for a login that is not listed here yet at all other replicas.
+    /// Queries all other replicas for a login that is not yet in this node's copy of the session list.
     ///
     /// # Errors
-    /// None of them lists it, or that cannot be told now.
+    /// No replica lists the login, or the lookup could not be completed.
     async fn find_login(
         &self,
         of: PrincipalName<'_>,
@@ -174,12 +181,14 @@ impl Coordinator {
             let principal = self.load_principal(of.namespace, of.principal, trusted_ms).await.ok()?;
             (!principal.lists(session, now_ms)).then(Doubt::default)
         };
-        // Each login is looked for by itself, though all are in one record.
+        // All logins share one record. Include the session key in the lookup ID, so that each login gets its
+        // own lookup.
         let login = (record, SecretHash(session.0));
         Ok(self.lookups.ask(login, deadline.left_to_wait(&*self.env.clock), is_unlisted).await?)
     }
 
-    /// Ends all sessions of a principal for ever, but for one that the call may keep.
+    /// Performs a global logout: permanently revokes all of a principal's sessions, except `exempt_session`
+    /// if it is set.
     ///
     /// # Errors
     /// The write failed.
@@ -194,13 +203,13 @@ impl Coordinator {
         of.check()?;
         let logout = self.env.rng.with(|rng| rng.random());
         let now_ms = self.engine.trusted_wall_ms()?;
-        // One whose list cannot be read now is logged out none the less.
+        // A global logout does not depend on the session list, so continue even if the list cannot be read.
         let principal = self.load_principal(of.namespace, of.principal, now_ms).await.unwrap_or_default();
         let changes = principal.log_out_everywhere(logout, kept.as_ref());
         self.end(of, changes, options, wait, deadline).await
     }
 
-    /// Ends sessions by a change of their principal.
+    /// Writes a revocation to a principal's record, and waits for its receipt.
     async fn end(
         &self,
         of: PrincipalName<'_>,
@@ -218,8 +227,10 @@ impl Coordinator {
 }
 
 impl PrincipalName<'_> {
+    /// Validates the namespace and the principal name.
+    ///
     /// # Errors
-    /// The namespace or the principal has no name that is allowed.
+    /// Either name is invalid.
     pub fn check(self) -> Result<(), Failure> {
         check_namespace(self.namespace)?;
         check_principal(self.principal)

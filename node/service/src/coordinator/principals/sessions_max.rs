@@ -1,4 +1,5 @@
-//! Sessions that are listed and take a place, although they are over.
+//! Finds stale list entries: sessions that have expired or were revoked, but still count toward a principal's
+//! session limit.
 
 use std::time::Duration;
 
@@ -8,14 +9,15 @@ use sojourn_model::session::{Key, SessionView};
 use crate::coordinator::validity::{Purpose, check_record};
 use crate::coordinator::{Coordinator, Deadline, Denial};
 
-/// For how long a session may be listed and not be found, in milliseconds: it is listed
-/// before it is made, and its line may arrive before it does.
+/// How long a listed session may be missing before its entry counts as stale, in milliseconds. The entry is
+/// written before the session, and may also replicate first.
 const NOT_FOUND_MS_MAX: u64 = 60_000;
 
-/// Sessions that are looked at for one login.
+/// The maximum number of list entries that one login checks.
 const LOOKS_MAX: usize = 64;
 
-/// How many of a principal's `others` sessions must end to make room for one more.
+/// Returns how many of a principal's existing sessions must be removed so that one more fits within the
+/// session limit.
 pub(super) fn excess(policy: &Policy, others: usize) -> usize {
     match policy.sessions_max() {
         0 => 0,
@@ -24,9 +26,11 @@ pub(super) fn excess(policy: &Policy, others: usize) -> usize {
 }
 
 impl Coordinator {
-    /// Listed sessions of a principal that are over: lapsed, ended or gone; the oldest logins
-    /// first, at most [`excess`]. One that lapsed here may have been used in a region that
-    /// cannot be reached: where one has to end anyway, it is the one to end.
+    /// Returns the keys of listed sessions that have expired, were revoked or no longer exist. Starts with
+    /// the oldest login, and returns at most [`excess_session_count`] keys.
+    ///
+    /// A session that has expired here may have been touched in an unreachable region. But if one session has
+    /// to be evicted anyway, it is the best choice.
     pub(super) async fn over(
         &self,
         principal: &Principal,
@@ -36,7 +40,7 @@ impl Coordinator {
         now_ms: u64,
         deadline: Deadline,
     ) -> Vec<Key> {
-        // The login itself is to have most of the time.
+        // Leave most of the request's time for the login itself.
         let until = self.env.clock.monotonic() + deadline.left_to_wait(&*self.env.clock) / 4;
         let wanted = excess(policy, listed.len());
         let mut over = Vec::new();
@@ -52,7 +56,8 @@ impl Coordinator {
         over
     }
 
-    /// Whether a listed session is over, as far as this node can tell.
+    /// Returns whether a listed session has expired, was revoked or no longer exists. Returns `false` if this
+    /// node cannot tell.
     async fn is_over(
         &self,
         principal: &Principal,
@@ -68,7 +73,7 @@ impl Coordinator {
         match check_record(&mut view, Purpose::Inspect, policy, now_ms) {
             Err(_) | Ok(Err(Denial::Partial)) => false,
             Ok(Err(_)) => true,
-            // A session that belongs to another principal by now, or to none yet, must not be ended.
+            // A session that now belongs to another principal, or has no login yet, must not be revoked.
             Ok(Ok(valid)) => valid.auth.is_some_and(|auth| {
                 auth.principal == name
                     && principal.ended_since(&entry.key, &auth.epoch_seen, 0, now_ms).is_some()

@@ -1,4 +1,4 @@
-//! Decodes another node's response.
+//! Decodes the response to a forwarded request.
 
 use sojourn_base::status::{Failure, Reason};
 use sojourn_model::session::{AuthBlock, Key, Value, ValueKind, VersionVector};
@@ -9,7 +9,7 @@ use sojourn_replication::RegionCoverage;
 use crate::coordinator::{LiveSession, Outcome, ReadAnswer, Receipt, RegionStaleness, Revoked, Written};
 use crate::service::Response;
 
-/// The response, or the error that the other node has returned.
+/// Converts another node's reply into a response, or into the error that the node returned.
 pub fn response(reply: Reply) -> Result<Response, Failure> {
     let (outcome, key, replica_id, session_id) = match reply {
         Reply::Get(read) => {
@@ -68,6 +68,7 @@ pub fn response(reply: Reply) -> Result<Response, Failure> {
     Ok(Response { outcome, key, replica_id, session_id })
 }
 
+/// Returns the key of the session in a reply, or all zeros if the reply has no session.
 fn key_of(session: Option<&pb::Session>) -> Key {
     Key(session.and_then(|session| session.feed_key[..].try_into().ok()).unwrap_or_default())
 }

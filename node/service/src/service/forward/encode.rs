@@ -1,4 +1,4 @@
-//! Encodes an operation for another node.
+//! Encodes an operation for forwarding to another node.
 
 use bytes::Bytes;
 use sojourn_model::command::Changes;
@@ -10,7 +10,7 @@ use sojourn_storage::engine::Durability;
 
 use crate::coordinator::{Operation, ReadOptions, ReceiptWait, WriteOptions};
 
-/// The request that a gRPC client would send for the same operation.
+/// Encodes an operation as the request that a gRPC client would send.
 pub fn call(namespace: &str, session_id: &str, operation: &Operation) -> Call {
     let namespace = namespace.to_owned();
     let session_id = session_id.to_owned();

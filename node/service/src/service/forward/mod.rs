@@ -1,4 +1,4 @@
-//! Forwards a request to a node that stores its session. The wire format is that of the public gRPC interface.
+//! Forwards a request to a node that stores its session, using the messages of the public gRPC API.
 
 pub mod decode;
 pub mod encode;
@@ -19,8 +19,10 @@ use super::{Origin, Response, Service};
 use crate::coordinator::{Deadline, Operation};
 
 impl Service {
-    /// Returns the response of the first of these replicas that has one. While one is silent, an idempotent request is
-    /// also sent to the next. Any other request is sent only to a replica that has just responded, if there is one.
+    /// Forwards a request to `replicas` in turn, and returns the first response.
+    ///
+    /// An idempotent request is hedged: if one replica is slow, the request is also sent to the next. Any
+    /// other request goes to a replica that has just proved responsive, if there is one.
     pub(super) async fn forward(
         &self,
         namespace: &str,
@@ -45,6 +47,8 @@ impl Service {
             async move { (replica, passed.instrument(traces::part("forward")).await) }
         };
         let mut refused = None;
+        // Try replicas with overdue responses last. The sort is stable, so it otherwise keeps the order of
+        // preference.
         replicas.sort_by_cached_key(|replica| self.replication.is_suspect(*replica));
         let mut replicas = VecDeque::from(replicas);
         let mut asked = FuturesUnordered::new();
@@ -67,7 +71,8 @@ impl Service {
                 }
             };
             match outcome {
-                // It knows another layout than this node, or takes no calls now, and has done nothing.
+                // The replica has a different layout or is not ready. It has changed nothing, so trying the
+                // next one is safe.
                 Ok(Reply::Error(error)) if error.reason == Reason::NoReplica.as_str() => {
                     refused = Some(Failure::from(error));
                 }
@@ -78,6 +83,8 @@ impl Service {
                 Err(error) if error.is_unsent() || is_idempotent(operation) => {
                     sojourn_base::debug!(%replica, %error, "cannot forward a request");
                 }
+                // The replica may have applied the write, so sending it to another replica could apply it
+                // twice.
                 Err(error) => {
                     let message = format!("{error}; the write may have been applied");
                     return Err(Failure::new(Reason::TimedOut, message));
@@ -88,7 +95,8 @@ impl Service {
         Err(refused.unwrap_or_else(unreached))
     }
 
-    /// Removes the first replica that responds now. If none does, they may all be slow, so it is simply the first.
+    /// Removes and returns the first responsive replica. If none is responsive, they may all just be slow, so
+    /// returns the first one.
     async fn take_responsive(&self, replicas: &mut VecDeque<ReplicaId>) -> Option<ReplicaId> {
         if replicas.len() > 1 {
             for (at, replica) in replicas.iter().enumerate() {
@@ -101,7 +109,7 @@ impl Service {
     }
 }
 
-/// Whether running an operation at two replicas has the same effect as running it at one.
+/// Returns whether running an operation on two replicas has the same effect as running it on one.
 fn is_idempotent(operation: &Operation) -> bool {
     match operation {
         Operation::Read(_) | Operation::Receipt(_) | Operation::Touch(_) | Operation::Revoke(_) => true,

@@ -1,5 +1,5 @@
-//! Session ids on their way from node to node. TLS protects the connection; sealed, an id is of no use either to
-//! whoever gets hold of what was decrypted.
+//! Encrypts the session IDs in messages between nodes. TLS already protects the connection, but this keeps
+//! IDs secret even from someone who obtains the decrypted traffic.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -13,7 +13,8 @@ const CONTEXT: &str = "sojourn 2026-12 session ids between nodes v1";
 
 const SALT_BYTES: usize = 24;
 
-/// Seals ids for nodes that have the same cluster key. A sealed id begins with [`SEPARATOR`], and no plain one does.
+/// Encrypts session IDs for nodes that share the cluster key. An encrypted ID starts with [`SEPARATOR`],
+/// which a plaintext ID never does.
 #[derive(Clone)]
 pub struct IdSeal {
     secret: [u8; 32],
@@ -25,22 +26,23 @@ impl IdSeal {
         Self { secret: blake3::derive_key(CONTEXT, key_secret), rng }
     }
 
-    /// Seals the ids of a call.
+    /// Encrypts the session IDs in a request, in place.
     pub(crate) fn seal_call(&self, call: &mut Call) {
         ids_of_call(call).for_each(|id| self.seal(id));
     }
 
-    /// Opens the ids of a call. One that another key has sealed stays, and is refused like any other wrong id.
+    /// Decrypts the session IDs in a request, in place. An ID that cannot be decrypted is left unchanged, and
+    /// is later rejected like any other invalid ID.
     pub fn open_call(&self, call: &mut Call) {
         ids_of_call(call).for_each(|id| self.open(id));
     }
 
-    /// Seals the id that an answer gives out.
+    /// Encrypts the session ID that a create or rotate reply issues.
     pub fn seal_reply(&self, reply: &mut Reply) {
         id_of_reply(reply).into_iter().for_each(|id| self.seal(id));
     }
 
-    /// Opens it.
+    /// Decrypts the session ID that a create or rotate reply issues.
     pub(crate) fn open_reply(&self, reply: &mut Reply) {
         id_of_reply(reply).into_iter().for_each(|id| self.open(id));
     }
@@ -50,6 +52,7 @@ impl IdSeal {
             return;
         }
         let salt: [u8; SALT_BYTES] = self.rng.with(|rng| rng.random());
+        // Take the plaintext out first, so that a failure leaves an empty ID instead of an unencrypted one.
         let (Some(key), mut text) = (self.key(&salt), std::mem::take(id).into_bytes()) else { return };
         if key.seal_in_place_append_tag(nonce(), Aad::empty(), &mut text).is_ok() {
             *id = format!("{SEPARATOR}{}", URL_SAFE_NO_PAD.encode([&salt[..], &text].concat()));
@@ -69,7 +72,7 @@ impl IdSeal {
         }
     }
 
-    /// The key for one id. It seals nothing else, so that all of them can have the same nonce.
+    /// Derives a single-use key from a random salt. Each key encrypts only one ID, so a fixed nonce is safe.
     fn key(&self, salt: &[u8; SALT_BYTES]) -> Option<LessSafeKey> {
         let key = blake3::keyed_hash(&self.secret, salt);
         Some(LessSafeKey::new(UnboundKey::new(&AES_256_GCM, key.as_bytes()).ok()?))

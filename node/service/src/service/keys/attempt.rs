@@ -1,7 +1,8 @@
-//! The synchronous attempt at a request about one key. A pipeline burst is a batch of them.
+//! The fast path for single-key requests, which runs pipelined commands as one batch of synchronous attempts.
 //!
-//! The clock, the policy and the leases are read once for a batch. That is safe because each request had arrived before
-//! that moment and gets its response after it. Records, including those of principals, are read for each request.
+//! The clock, the policy and the leases are read once per batch. That is safe because every request in the
+//! batch arrived before that moment and gets its response after it. Records, including principal records, are
+//! read for each request.
 
 use std::time::Duration;
 
@@ -20,45 +21,46 @@ use crate::access::Role;
 use crate::coordinator::{Attempt, KeyPolicy, Stop};
 use crate::service::Permit;
 
-/// What a request must wait for. Nothing has changed, whether or not its function was called. [`Keys::execute`] does the
-/// waiting.
+/// What a single-key request must wait for. The attempt has changed nothing, even if it called the handler.
+/// [`KeyService::execute`] does the waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wait {
-    /// The key's owner, or a lease.
+    /// The request must go to the key's owner, or wait for a lease.
     Owner,
-    /// A transaction that holds the key's lock.
+    /// A transaction holds the key's lock.
     Lock,
-    /// The disk: a record, a principal, or room in the log.
+    /// A record or principal must be loaded from disk, or the log is full.
     Disk,
-    /// Other replicas, which may know more about the key.
+    /// Other replicas must be queried, because they may have newer state for the key.
     Replicas,
-    /// A change of the principal's list of sessions.
+    /// The principal's session list must be updated.
     Principal,
-    /// The search among the records that format 5 used for the key.
+    /// The key may be in another record, written in data format 5 or under another ID secret, or generations
+    /// are not enabled yet.
     Format,
-    /// The end of a flush.
+    /// The cutoff time of a recent flush has not passed yet.
     Flush,
 }
 
-/// The metric names under which a batch counts its requests.
+/// The methods under which a batch's requests are counted in the metrics. `Get` must come first.
 const METHODS: [Method; 5] = [Method::Get, Method::Create, Method::Update, Method::Touch, Method::Revoke];
 
-/// Requests in one namespace that run without a pause between them. Must not be held across a wait.
+/// The shared state of consecutive fast-path requests in one namespace. Must not be held across an `await`.
 pub struct Batch<'k> {
     keys: &'k Keys,
     region: RwLockReadGuard<'k, RegionView>,
     policy: KeyPolicy,
     context: Context<'k>,
     began: Duration,
-    /// The monotonic clock after the last write.
+    /// The monotonic time after the batch's most recent write.
     now: Duration,
-    /// Taken at the first write, so that a node that stops waits for this batch.
+    /// The in-flight slot, acquired at the first write so that a graceful shutdown waits for this batch.
     in_flight: Option<SemaphorePermit<'k>>,
     counts: [u32; METHODS.len()],
 }
 
 impl Keys {
-    /// `None` if no request can run without a wait.
+    /// Starts a batch. Returns `None` if this node is not ready, or the namespace's policy is not in memory.
     pub fn batch<'k>(&'k self, namespace: &'k str) -> Option<Batch<'k>> {
         let began = self.now();
         let now_ms = self.coordinator.ready_wall_ms().ok()?;
@@ -84,7 +86,7 @@ impl Keys {
 }
 
 impl Batch<'_> {
-    /// Finds a key, and has the CPU start to load its partition.
+    /// Returns the record key for a Redis key name, and prefetches its partition into the CPU cache.
     #[inline]
     pub fn locate(&self, name: &[u8]) -> Key {
         let key = self.keys.locate(self.context.namespace, name);
@@ -92,13 +94,14 @@ impl Batch<'_> {
         key
     }
 
-    /// Has the CPU load the records of the next requests: their keys, and whether they write.
+    /// Prefetches the records of upcoming requests into the CPU cache. Each item is a key, and whether the
+    /// request writes to it.
     pub fn prefetch(&self, requests: impl Iterator<Item = (Key, bool)>) {
         self.keys.coordinator.engine.prefetch(requests);
     }
 
-    /// Calls `run` with a key, and applies the write that it returns. `run` is called under the partition's lock.
-    /// The response must not be sent before the writes are acknowledged.
+    /// Calls `handler` on a key under the partition's lock, and applies the write that it returns. The caller
+    /// must not send the response until the writes in `unacknowledged` have been acknowledged.
     pub fn attempt(
         &mut self,
         permit: &Permit<'_>,
@@ -146,6 +149,7 @@ impl Batch<'_> {
         if !keys.has_generations() {
             return Err(Stop::Wait(Wait::Format));
         }
+        // A key that is created before the flush's cutoff time would be flushed too.
         if self.context.now_ms < self.policy.settings().ended_before_ms {
             return Err(Stop::Wait(Wait::Flush));
         }
@@ -162,6 +166,7 @@ impl Batch<'_> {
                 let ends_login = has_principal && !matches!(write.action, KeyAction::Change);
                 write.changes.set_auth.is_some() || ends_login || is_listing_due
             });
+            // Updating a session list is a separate write that may wait, so leave it to the slow path.
             if changes_list { Err(Stop::Wait(Wait::Principal)) } else { Ok(write) }
         };
         let write = || {
@@ -181,12 +186,16 @@ impl Batch<'_> {
             permit.caller().ended(entry, failure.as_ref().map(|failure| failure.reason().as_str()));
             failure.map_or(Ok(method), |failure| Err(Stop::Failed(failure)))
         };
+        // The read and the write both run under the lock table's mutex, so no other Redis write can come
+        // between them.
         let method = keys.locks.if_unlocked(key, write).ok_or(Stop::Wait(Wait::Lock))??;
         self.now = keys.now();
         unacknowledged.check_ownership(&self.region, self.now);
         Ok(method)
     }
 
+    /// Calls `handler` with the key's state under the partition's lock, unless that state cannot be
+    /// determined from memory.
     #[inline]
     fn inspect<T>(
         &self,
@@ -223,7 +232,7 @@ impl Batch<'_> {
 }
 
 impl Drop for Batch<'_> {
-    /// Each request counts with the mean duration.
+    /// Records the batch's metrics. Each request is counted with the batch's mean latency.
     fn drop(&mut self) {
         let total: u32 = self.counts.iter().sum();
         if total == 0 {

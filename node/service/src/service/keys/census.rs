@@ -1,4 +1,4 @@
-//! Statistics for monitoring, at a cost that does not grow with the number of keys.
+//! Estimates key statistics for monitoring, at a cost that does not grow with the number of keys.
 
 use std::collections::BTreeSet;
 
@@ -10,23 +10,25 @@ use super::{Keys, Scanned};
 use crate::access::Role;
 use crate::service::Permit;
 
-/// An estimate stops after the partitions that bring it to this many records.
+/// An estimate stops counting further partitions once it has examined this many records.
 const SAMPLE_RECORDS: u64 = 10_000;
-/// Partitions that are counted concurrently after the first one.
+/// The maximum number of partitions that an estimate counts concurrently.
 const PARTITIONS_PER_STEP: u16 = 16;
-/// Records of each local partition that are examined for their namespace.
+/// The number of records per local partition that are sampled to discover namespaces.
 const NAMESPACE_SAMPLE_RECORDS: usize = 32;
 
-/// The live keys of a namespace in this region.
+/// The number of live keys that a namespace has in this region.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyCount {
     pub keys: u64,
-    /// Keys with a TTL.
+    /// The number of keys that have a TTL.
     pub expiring: u64,
 }
 
 impl Keys {
-    /// Exact for up to [`SAMPLE_RECORDS`] records in the region, and extrapolated from whole partitions beyond that.
+    /// Estimates the number of keys in the permit's namespace. The result is exact for up to
+    /// [`ESTIMATE_SAMPLE_RECORDS`] records in the region, and is otherwise extrapolated from a sample of
+    /// whole partitions.
     pub async fn estimate(&self, permit: &Permit<'_>) -> Result<KeyCount, Failure> {
         permit.require(Role::Read)?;
         self.check_ready()?;
@@ -35,6 +37,8 @@ impl Keys {
         let mut sum = Scanned::default();
         let mut counted = 0;
         while counted < partitions && sum.examined < SAMPLE_RECORDS {
+            // Start with one partition and then double the sample, so that a large database is not scanned
+            // far beyond the sample size.
             let end = partitions.min(counted.saturating_add(counted.clamp(1, PARTITIONS_PER_STEP)));
             let counts =
                 (counted..end).map(|partition| self.count_partition(&namespace, Partition(partition)));
@@ -45,7 +49,8 @@ impl Keys {
         Ok(KeyCount { keys: extrapolate(sum.keys()), expiring: extrapolate(sum.expiring) })
     }
 
-    /// The namespaces in a sample of this node's records. It can miss one that has a very small share of them.
+    /// Returns the namespaces in a sample of this node's records. May miss a namespace that has very few of
+    /// the records.
     pub async fn sample_namespaces(&self) -> Result<BTreeSet<String>, Failure> {
         let coordinator = &self.coordinator;
         let partitions = (0..Partition::global(coordinator.partition_count).0).map(Partition);
@@ -61,7 +66,7 @@ impl Keys {
         Ok(namespaces)
     }
 
-    /// The memory that this node's cached records take, in bytes.
+    /// Returns the memory used by this node's cached records, in bytes.
     pub fn cache_bytes(&self) -> u64 {
         self.coordinator.engine.stats().cache_bytes
     }

@@ -1,8 +1,8 @@
-//! The switch to records with generations (format 6).
+//! Switches the cluster to data format 6, in which the records of Redis keys have generations.
 //!
-//! The last release cannot decode them, so none is written until every member is known to support them. Nodes with a
-//! Redis port then create a marker in the global partition. The marker replicates and is stored, so the decision survives
-//! restarts and network partitions.
+//! The previous release cannot decode such records, so none is written until every member is known to support
+//! them. Nodes with a Redis port then create a marker record in the global partition. The marker is
+//! replicated and persisted, so the decision survives restarts and network partitions.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -25,7 +25,7 @@ impl Keys {
         self.has_generations.load(Ordering::Relaxed)
     }
 
-    /// Whether the cluster has switched already.
+    /// Checks for the marker record, and returns whether the cluster has switched to format 6.
     pub(super) async fn load_format(&self) -> bool {
         if !self.has_generations()
             && matches!(self.coordinator.engine.read(self.format_marker).await, Ok(Some(_)))
@@ -36,7 +36,8 @@ impl Keys {
         self.has_generations()
     }
 
-    /// Switches the cluster if that is safe, and returns whether generations may be written.
+    /// Switches the cluster to format 6 if every member supports it. Returns whether generations may be
+    /// written.
     pub(super) async fn enable_generations(&self, deadline: Deadline) -> Result<bool, Failure> {
         if self.load_format().await || !self.replication.all_support_generations() {
             return Ok(self.has_generations());
@@ -45,8 +46,10 @@ impl Keys {
         Ok(self.load_format().await)
     }
 
-    /// Switches the cluster as soon as that is safe. Waiting for the first write would leave a region that is unreachable
-    /// at that moment in the old format, where its deletes lose to the generations of the others.
+    /// Retries until the cluster has switched to format 6.
+    ///
+    /// Switching only at the first write would leave a region that is unreachable at that moment on the old
+    /// format, and its deletes would lose to the other regions' generations.
     pub async fn switch_format(&self) {
         let enable = |deadline| self.enable_generations(deadline);
         while !matches!(self.coordinator.admitted(None, enable).await, Ok(true)) {
@@ -54,7 +57,8 @@ impl Keys {
         }
     }
 
-    /// Prepares the import of a record with a generation, and returns the limits that apply to it.
+    /// Enables generations so that a record that has one can be imported, and returns the limits for that
+    /// record.
     pub async fn prepare_import(
         &self,
         deadline: Deadline,

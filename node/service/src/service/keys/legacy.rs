@@ -1,8 +1,9 @@
-//! Keys and nodes of the last release (format 5).
+//! Compatibility with the keys and nodes of the previous release, which uses data format 5.
 //!
-//! That release stored each reuse of a key as a separate session, its *life*. A live one stays where it is until it ends,
-//! so no copy can race with a logout; the next write then starts a generation in the key's first record. Until all nodes
-//! are upgraded, new lives are created as before.
+//! Format 5 stored each reuse of a key as a separate, numbered session, called a *legacy generation* here.
+//! Number 0 is the key's *base record*. A live legacy generation stays in its record until it is deleted or
+//! expires, because copying it could race with a logout. The next write then starts a regular generation in
+//! the base record. Until all nodes are upgraded, a reused key still gets a new legacy generation.
 
 use std::sync::Arc;
 
@@ -22,31 +23,34 @@ use super::transaction::Slot;
 use super::{KeyStatus, Keys, name, wire};
 use crate::coordinator::{Deadline, KeyPolicy};
 
-/// Format 5 had no more lives of one key.
+/// The highest legacy generation that format 5 allowed for one key.
 const LIVES_MAX: u32 = 1 << 20;
 
-/// Why a slot points at its record.
+/// The result of searching a key's legacy generations for the record to use.
 pub(super) struct Resolution {
     pub(super) life: u32,
-    /// The version of the record that the following fields are true for.
+    /// The record's version at the time of the search. The fields below are valid only for this version.
     pub(super) version: u64,
-    /// How the last life ended, if none is live.
+    /// The status of the most recent legacy generation, if none is live.
     pub(super) last_end: Option<KeyStatus>,
-    /// A further life must end before the earlier ones are collected, or nobody would find it.
+    /// The latest allowed deadline of a new legacy generation, in milliseconds since the Unix epoch. Once the
+    /// earlier ones are garbage-collected, the search can no longer find it.
     pub(super) must_end_ms: Option<u64>,
 }
 
+/// The record of one legacy generation of a key.
 struct Life {
     key: Key,
     record: Bytes,
     status: KeyStatus,
-    /// If the life has ended, until when its record stays.
+    /// When the record is garbage-collected, in milliseconds since the Unix epoch. Set only if this legacy
+    /// generation is no longer live.
     ended_until_ms: Option<u64>,
 }
 
 impl Keys {
-    /// Points a slot at the record with the key's current content, or at the one that its next write must use.
-    /// `is_home_usable`: the first record may start a generation.
+    /// Points `slot` at the record that has the key's current content, or else at the record that the next
+    /// write must use. `can_reuse_base` says whether a new generation may start in the key's base record.
     pub(super) async fn resolve(
         &self,
         namespace: &Arc<str>,
@@ -67,7 +71,8 @@ impl Keys {
             (slot.key, slot.resolution) = (home.key, Some(resolution(0, &home)));
             return Ok(());
         };
-        // Lives end in order, so a binary search finds the first that has not.
+        // Legacy generations end in order. Double the number until one has not ended, and then use a binary
+        // search to find the first such one.
         let mut last = (home.status, home_until_ms);
         let mut ended = 0;
         let mut next: Option<(u32, Life)> = None;
@@ -105,7 +110,7 @@ impl Keys {
         Ok(())
     }
 
-    /// Looks under each secret that the ID may have been hashed with.
+    /// Reads one legacy generation of a key, trying each secret that its ID may have been hashed with.
     async fn find_life(
         &self,
         namespace: &Arc<str>,
@@ -133,7 +138,8 @@ impl Keys {
         Ok(Life { key, record: Bytes::new(), status: KeyStatus::Unknown, ended_until_ms: None })
     }
 
-    /// Runs an operation at a node of the last release. That has no locks, so only the creation of a key is exclusive.
+    /// Runs an operation on a node of the previous release. Such a node has no locks, so only the creation of
+    /// a key is exclusive.
     pub(super) async fn send_outdated(
         &self,
         replica: ReplicaId,
@@ -147,7 +153,8 @@ impl Keys {
                 let Some(mut record) = self.replication.fetch_record(replica, *key).await else {
                     return Ok(Response::NotOwner);
                 };
-                // That node would not ask other regions for a fetch. This one does it, if it is a replica.
+                // A legacy node does not query other regions for a fetch. Do the lookup here instead, if this
+                // node is a replica.
                 if record.is_empty()
                     && is_lookup
                     && self.coordinator.router.is_here(self.coordinator.engine.partition(key))
@@ -168,6 +175,7 @@ impl Keys {
                     let Some(id) = ids.get(index) else { return Ok(Response::Conflict) };
                     let is_unknown = commit.versions.get(index) == Some(&version(&[]));
                     for call in calls(&request.namespace, id, write, is_unknown) {
+                        // A rejection is safe to retry only while none of the earlier keys has been written.
                         match self.forward_outdated(replica, call, deadline).await? {
                             Response::Done => {}
                             rejected if done == 0 => return Ok(rejected),
@@ -214,7 +222,8 @@ impl Keys {
     }
 }
 
-/// The session requests that have the effect of a write. The node clamps timeouts to what it supports.
+/// Translates a key write into session requests for a legacy node, which clamps the timeouts to what it
+/// supports.
 fn calls(namespace: &str, id: &str, write: KeyWrite, is_unknown: bool) -> Vec<Call> {
     let create = |idle_timeout_ms: u64, absolute_timeout_ms, changes| {
         Call::Create(pb::CreateRequest {
@@ -253,7 +262,8 @@ fn calls(namespace: &str, id: &str, write: KeyWrite, is_unknown: bool) -> Vec<Ca
                 reason: DELETED.to_owned(),
                 ..pb::RevokeRequest::default()
             });
-            // That release revokes only sessions that it has.
+            // The previous release can revoke only an existing session, so create one first if the key is
+            // unknown.
             is_unknown
                 .then(|| create(OPEN_ENDED_MS, OPEN_ENDED_MS, changes))
                 .into_iter()

@@ -1,4 +1,6 @@
-//! PURE. How large a Redis key may be, and how long it may live.
+//! Size and TTL limits for Redis keys.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use sojourn_model::session::SessionLimits;
 use sojourn_model::session::retention::{OPEN_ENDED_MS, RETENTION_MS};
@@ -9,19 +11,19 @@ const KEY_BYTES_MAX: usize = 1 << 20;
 const FIELDS_MAX: usize = 4_096;
 const MEMBERS_MAX: usize = 16_384;
 
-/// The limits on the keys of one namespace. Keys may be larger than other sessions, so a limit of `[session]` applies
-/// only if the operator has lowered it, or a policy sets it.
+/// The limits on one namespace's Redis keys. Keys may be larger than other sessions, so a `[session]` limit
+/// restricts them only if the operator has lowered it or a policy sets it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyLimits {
-    /// A string, or the value of one field.
+    /// The maximum size of a string or of one hash field's value, in bytes.
     pub value_bytes_max: usize,
-    /// All fields and values, or all members, together.
+    /// The maximum total size of a hash's fields and values, or of a set's members, in bytes.
     pub key_bytes_max: usize,
     pub fields_max: usize,
     pub members_max: usize,
-    /// Every TTL is capped at this, and no key is without one.
+    /// The maximum TTL, in milliseconds. If set, it also applies to keys that would otherwise have no TTL.
     pub ttl_ms_max: Option<u64>,
-    /// How long a generation lives at most.
+    /// The maximum lifetime of one generation of a key, in milliseconds.
     pub absolute_timeout_ms: u64,
 }
 
@@ -76,8 +78,9 @@ impl KeyLimits {
     }
 }
 
-/// What the engine accepts for the record of a key. The front end checks [`KeyLimits`] before it commits anything; these
-/// leave room for metadata and for the markers of removed fields, and keep the record decodable.
+/// Returns the limits that the engine enforces on a key's record. The front end has already checked
+/// [`KeyLimits`], so these are looser: they leave space for metadata and for the markers of removed fields,
+/// but keep the record decodable.
 pub(super) fn of_records() -> SessionLimits {
     let bytes_max = KEY_BYTES_MAX * 7 / 4;
     SessionLimits {

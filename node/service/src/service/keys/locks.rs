@@ -1,7 +1,8 @@
-//! The locks that transactions hold on keys at their owner.
+//! The locks that transactions hold on keys at the keys' owner.
 //!
-//! A transaction takes its keys in one global order, so there is no deadlock. A lock expires, because the node that runs
-//! the transaction may die. Only Redis writes respect these locks; replicated entries merge as concurrent writes.
+//! Transactions lock their keys in one global order, which prevents deadlocks. Locks expire, because the node
+//! that runs a transaction may crash. Only Redis writes respect these locks; replicated entries merge as
+//! concurrent writes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,19 +40,20 @@ impl Locks {
     }
 
     fn shard(&self, key: Key) -> &Shard {
+        // The first two bytes of a key select its partition, so shard by the third.
         &self.shards[usize::from(key.0[2]) % SHARDS]
     }
 
-    /// Runs `write` while nobody else can lock or write the key. `None` if it is locked.
+    /// Runs `write` while no one else can lock or write the key. Returns `None` if the key is locked.
     pub(super) fn if_unlocked<T>(&self, key: Key, write: impl FnOnce() -> T) -> Option<T> {
         let holders = self.shard(key).holders.lock();
         (!holders.contains_key(&key)).then(write)
     }
 
-    /// Takes or renews a lock, and returns whether the transaction already held it.
+    /// Acquires or renews a lock, and returns whether the transaction already held it.
     ///
     /// # Errors
-    /// Another transaction holds it, for at most this much longer.
+    /// Another transaction holds the lock. The error is the time until that lock expires.
     pub(super) fn try_acquire(&self, key: Key, transaction: u64) -> Result<bool, Duration> {
         let now = self.clock.monotonic();
         let mut holders = self.shard(key).holders.lock();
@@ -66,9 +68,10 @@ impl Locks {
 
     pub(super) async fn acquire(&self, key: Key, transaction: u64) {
         loop {
+            // Subscribe before trying, so that a release between the attempt and the wait is not missed.
             let released = self.shard(key).released.notified();
             let Err(left) = self.try_acquire(key, transaction) else { return };
-            // Either way it is time to try again.
+            // Retry whether the lock was released or has expired.
             let _ = tokio::time::timeout(left, released).await;
         }
     }
@@ -84,7 +87,7 @@ impl Locks {
         }
     }
 
-    /// Forgets the locks of transactions that never came back.
+    /// Removes expired locks, which their transactions never released.
     pub(super) fn remove_expired(&self) {
         let now = self.clock.monotonic();
         for shard in &self.shards {
@@ -93,7 +96,7 @@ impl Locks {
     }
 }
 
-/// Releases locks when it is dropped, so that an error or a timeout does not leave them until they expire.
+/// Releases locks when dropped, so that an error or a timeout does not leave them held until they expire.
 pub(super) struct Release<'a> {
     pub(super) locks: &'a Locks,
     pub(super) keys: &'a [Key],

@@ -1,17 +1,17 @@
-//! Requests about Redis keys. A region serves them like one server.
+//! Serves requests for Redis keys, so that a region behaves like a single Redis server.
 //!
-//! The front end supplies a function from records to writes, and this module runs it atomically:
+//! The front end supplies a *handler*, a function from records to writes, and this module runs it atomically:
 //!
-//! | part | job |
+//! | module | responsibility |
 //! |---|---|
-//! | `attempt` | runs it synchronously on one key, or reports what it must wait for |
-//! | `transaction` | does the waiting: reads or locks the keys at their owners, runs it, and commits |
-//! | `route`, `wire` | get an operation to the owner of a partition |
-//! | `owner`, `locks` | the owner's side of those operations |
-//! | `write` | authorizes, applies and acknowledges writes, for both `attempt` and `owner` |
-//! | `record`, `limits`, `name` | what the function sees of a key |
-//! | `format`, `legacy` | data and nodes of the last release |
-//! | `scan`, `census`, `upkeep` | whole databases |
+//! | `attempt` | Runs the handler synchronously on one key, or reports what it must wait for. |
+//! | `transaction` | The slow path: reads or locks the keys at their owners, runs the handler, and commits. |
+//! | `route`, `wire` | Send an operation to a partition's owner. |
+//! | `owner`, `locks` | Run those operations on the owner. |
+//! | `write` | Authorizes, applies and acknowledges writes, for both `attempt` and `owner`. |
+//! | `record`, `limits`, `name` | The handler's view of a key, the key limits, and the mapping to session IDs. |
+//! | `format`, `legacy` | Compatibility with the previous release's data and nodes. |
+//! | `scan`, `statistics`, `maintenance` | Operations on whole databases. |
 
 mod attempt;
 mod census;
@@ -55,29 +55,31 @@ use crate::coordinator::{Coordinator, Deadline, ReceiptWait, WriteOptions};
 pub use crate::coordinator::{KeyStatus, Stop};
 pub use sojourn_storage::engine::PREFETCH_CALLS;
 
-/// How a request uses its keys.
+/// Describes how a Redis request accesses its keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyAccess {
-    /// It may write, so it runs at the owner.
+    /// Whether the request may write. Writes are committed by the partition's owner.
     pub writes: bool,
-    /// It is a read command, so a key that this region does not know is looked up in the others.
+    /// Whether a key that is unknown in this region is looked up in the other regions. Set for read commands.
     pub looks_up: bool,
-    /// It is expensive or should not be repeated, so its keys are locked before it runs.
+    /// Whether to lock the keys before running the request, because it is expensive or should not be
+    /// repeated.
     pub locks_first: bool,
 }
 
-/// What [`Keys`] is built on.
+/// The dependencies from which a [`KeyService`] is built.
 pub(super) struct KeysParts {
     pub(super) coordinator: Arc<Coordinator>,
     pub(super) replication: Arc<Replication>,
     pub(super) access: Arc<Access>,
-    /// The secret of [`Key::global`].
+    /// The secret from which [`Key::global`] derives the keys of records in the global partition.
     pub(super) key_secret: [u8; 32],
     pub(super) id_secrets: IdSecrets,
     pub(super) id_seal: IdSeal,
 }
 
-/// Serves Redis keys for the clients of this node, and as the owner of partitions for the other nodes.
+/// Serves Redis keys to this node's clients, and runs other nodes' operations on the partitions that this
+/// node owns.
 pub struct Keys {
     coordinator: Arc<Coordinator>,
     replication: Arc<Replication>,
@@ -85,11 +87,11 @@ pub struct Keys {
     id_secrets: IdSecrets,
     id_seal: IdSeal,
     locks: Locks,
-    /// See `format`.
+    /// The key of the record that marks the cluster's switch to data format 6.
     format_marker: Key,
     has_generations: AtomicBool,
     record_limits: Arc<SessionLimits>,
-    /// Bytes of records that large transactions may hold.
+    /// The memory budget that large transactions share for their records. One permit is one byte.
     record_memory: Semaphore,
 }
 
@@ -116,7 +118,7 @@ impl Keys {
         &self.access
     }
 
-    /// This process, for work that no client has asked for.
+    /// Returns the identity of this process, for work that no client requested.
     pub fn internal_caller(&self) -> Caller {
         self.access.caller(None)
     }
@@ -129,22 +131,23 @@ impl Keys {
         &self.replication
     }
 
-    /// Fails while this node does not serve requests.
+    /// Returns an error if this node is not ready to serve requests.
     pub fn check_ready(&self) -> Result<(), Failure> {
         self.coordinator.refuse_if_unready()
     }
 
-    /// The record key under which a new Redis key is stored.
+    /// Returns the record key for a Redis key name, derived with the current ID secret.
     pub fn locate(&self, namespace: &str, name: &[u8]) -> Key {
         let secret = &self.id_secrets.current;
-        // Most keys are their own ID. `first_id` would also validate them as UTF-8, which slows down `GET`.
+        // Most key names are their own session ID. Avoid `first_id` for these, because its UTF-8 validation
+        // slows down `GET`.
         match name::is_own_id(name) {
             true => Key::derive_from_bytes(secret, namespace, name),
             false => Key::derive(secret, namespace, &name::first_id(name)),
         }
     }
 
-    /// Ends all keys of a namespace in all regions.
+    /// Removes all keys of the permit's namespace in all regions, by performing a namespace logout.
     pub async fn flush(&self, permit: &Permit<'_>) -> Result<(), Failure> {
         permit.require(Role::Admin)?;
         let entry = permit.caller().begin("EndNamespace", permit.namespace())?;
@@ -155,7 +158,8 @@ impl Keys {
         let ended = self.coordinator.admitted(None, end).await;
         permit.caller().ended(entry, ended.as_ref().err().map(|failure| failure.reason().as_str()));
         match ended {
-            // It is applied and keeps spreading. A Redis client knows nothing between success and failure.
+            // The flush was applied and continues to replicate. Redis clients have no concept of partial
+            // success.
             Err(failure) if failure.reason() == Reason::ConsistencyNotReached => Ok(()),
             ended => ended.map(drop),
         }

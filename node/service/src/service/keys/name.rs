@@ -1,4 +1,6 @@
-//! PURE. Redis keys as session IDs.
+//! Maps Redis key names to session IDs.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::borrow::Cow;
 
@@ -6,23 +8,26 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use sojourn_model::session::secret::has_id_characters;
 
-/// The prefix of IDs that are hashes of a key.
+/// The prefix of session IDs that are hashes of a key name.
 const HASHED: &str = "redis-key:";
-/// The lengths of IDs that the gRPC interface adopts.
+/// The allowed lengths of an adopted ID in the gRPC API, in bytes.
 const ID_BYTES: std::ops::RangeInclusive<usize> = 22..=256;
 
-/// Whether a key is itself the ID of its record, so that gRPC clients and the CLI find it. Such a key is ASCII.
+/// Returns whether a key name is used unchanged as the session ID, which lets gRPC clients and the CLI find
+/// the key. Such a name is ASCII.
 #[inline]
 pub(super) fn is_own_id(name: &[u8]) -> bool {
+    // A name with the hash prefix is hashed too, so that it cannot collide with another key's hashed ID.
     ID_BYTES.contains(&name.len()) && has_id_characters(name) && !name.starts_with(HASHED.as_bytes())
 }
 
-/// The ID of a key's record.
+/// Returns the session ID of a key's base record: the name itself if possible, and otherwise its hash.
 pub(super) fn first_id(name: &[u8]) -> Cow<'_, str> {
     if is_own_id(name) { String::from_utf8_lossy(name) } else { hashed(&[name]).into() }
 }
 
-/// Format 5 stored each reuse of a key as a separate session, its *life*, numbered from 0.
+/// Returns the session ID of a legacy generation. Format 5 stored each reuse of a key as a separate session,
+/// numbered from 0.
 pub(super) fn id_of_life(name: &[u8], life: u32) -> Cow<'_, str> {
     let first = first_id(name);
     if life == 0 { first } else { hashed(&[first.as_bytes(), &life.to_be_bytes()]).into() }

@@ -1,4 +1,4 @@
-//! The owner's side of an operation, whether it comes from a client of this node or from another node.
+//! Runs key operations on a partition's owner, both for this node's clients and for other nodes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,14 +21,14 @@ use crate::coordinator::{Deadline, KeyPolicy};
 #[derive(Clone, Debug)]
 pub(super) struct Request {
     pub(super) namespace: Arc<str>,
-    /// Ascending, which is the order in which locks are taken.
+    /// The keys in ascending order, which is the order in which they are locked.
     pub(super) keys: Vec<Key>,
     pub operation: Operation,
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum Operation {
-    /// Locks the keys unless `transaction` is 0.
+    /// Reads the keys' records, and locks the keys unless `transaction_id` is 0.
     Read {
         transaction: u64,
         is_lookup: bool,
@@ -38,7 +38,7 @@ pub(super) enum Operation {
     Abort {
         transaction: u64,
     },
-    /// Continues after the first of the keys, if there is one.
+    /// Scans a partition. If the request has a key, the scan resumes after it.
     Scan {
         partition: Partition,
         records_max: usize,
@@ -46,26 +46,29 @@ pub(super) enum Operation {
     },
 }
 
+/// A transaction's writes for one owner, with the record versions that they are based on.
 #[derive(Clone, Debug)]
 pub(super) struct Commit {
     pub(super) transaction: u64,
-    /// For each key, the version of the record that the writer read.
+    /// For each key, the version of the record that the transaction read.
     pub(super) versions: Vec<u64>,
-    /// With the index of the key.
+    /// The writes, each with the index of its key in the request.
     pub(super) writes: Vec<(usize, KeyWrite)>,
-    /// Other parts of the transaction are being applied, so it can no longer start over.
+    /// Whether other parts of the transaction are already being applied, so that it can no longer be
+    /// restarted.
     pub(super) is_decided: bool,
 }
 
 #[derive(Debug)]
 pub(super) enum Response {
-    /// The records of the first keys, at least one; empty for a key without a record.
+    /// The records of the requested keys, in order. A large response has only the first few, but at least
+    /// one. A missing record is empty.
     Records(Vec<Bytes>),
     Done,
     Scanned(Scanned),
-    /// Nothing has changed: this is not the right node now.
+    /// This node cannot serve the keys right now. Nothing was changed.
     NotOwner,
-    /// Nothing has changed: a key is locked, or has changed since it was read.
+    /// A key is locked, or has changed since it was read. Nothing was changed.
     Conflict,
 }
 
@@ -99,9 +102,11 @@ impl Keys {
         partitions
     }
 
-    /// Waits until this node may read or write the partitions. False if it would need a lease and is not their owner.
+    /// Waits until this node's leases allow it to read the partitions, or to write them if `for_write` is
+    /// set. Returns `false` if it lacks a lease for a partition that it does not own.
     async fn wait_for_leases(&self, partitions: &[Partition], writes: bool) -> bool {
         loop {
+            // Subscribe before checking, so that a change between the check and the wait is not missed.
             let changed = self.replication.region_changed();
             {
                 let now = self.now();
@@ -120,7 +125,7 @@ impl Keys {
                     return false;
                 }
             }
-            // Looks again in time to keep the renewal going.
+            // Check again within a second, because leases are renewed only while they are being asked for.
             let _ = tokio::time::timeout(Duration::from_secs(1), changed).await;
         }
     }
@@ -153,6 +158,8 @@ impl Keys {
         let mut records = Vec::new();
         let mut bytes = 0;
         for key in keys {
+            // Keep the response within the message size limit. The sender requests the remaining keys
+            // separately.
             if bytes >= MESSAGE_BYTES {
                 break;
             }
@@ -160,7 +167,7 @@ impl Keys {
             bytes += record.len();
             records.push(record);
         }
-        // The commit or the abort releases them.
+        // Keep the locks. The transaction's commit or abort releases them.
         std::mem::forget(release);
         Ok(Response::Records(records))
     }
@@ -175,7 +182,8 @@ impl Keys {
         let Commit { transaction, versions, writes, is_decided } = commit;
         let release = Release { locks: &self.locks, keys, transaction };
         let policy = self.coordinator.key_policy(namespace).await?;
-        // A key that is created before the end of a flush would be flushed too.
+        // Wait for the cutoff time of a recent flush, because a key that is created before it would be
+        // flushed too.
         let flush_ms = policy.settings().ended_before_ms.saturating_sub(self.coordinator.env.clock.wall_ms());
         if flush_ms > 0 && !writes.is_empty() {
             tokio::time::sleep(Duration::from_millis(flush_ms)).await;
@@ -190,7 +198,8 @@ impl Keys {
             };
             let record =
                 self.coordinator.engine.read(*key).await?.map(|record| record.state).unwrap_or_default();
-            // Under the lock only a replicated entry can have changed it, and that counts as concurrent.
+            // A decided transaction that still holds its lock skips the version check. Only a replicated
+            // entry can have changed the record, and that counts as a concurrent write.
             if !(is_decided && was_held)
                 && version(&record) != expected
                 && !sojourn_model::injected_bug!(CommitSkipsVersionCheck)
@@ -212,19 +221,21 @@ impl Keys {
         if let Some(rejected) = self.apply_all(&commands, &policy, is_decided, &mut unacknowledged).await? {
             return Ok(rejected);
         }
+        // The reply may also depend on keys that were only read, so wait for their earlier writes too.
         if commands.len() < keys.len() {
             keys.iter().for_each(|key| self.note_unchanged(*key, &mut unacknowledged));
         }
         for (key, auth) in ended_logins {
             self.coordinator.log_out_key(namespace, key, &auth, deadline).await;
         }
+        // The writes are applied, so other transactions need not wait for the acknowledgments.
         drop(release);
         self.acknowledge(unacknowledged).await?;
         Ok(Response::Done)
     }
 
-    /// Lists the key under its principal before the write, so that no live session is missing from a list. Returns the
-    /// login that the write ends.
+    /// Adds the key to its principal's session list before the write, so that no valid session is missing
+    /// from a list. Returns the previous login if the write ends it.
     async fn update_listing(
         &self,
         namespace: &str,
@@ -246,7 +257,8 @@ impl Keys {
             (Some(auth), _, _, before) => {
                 let kept = before.as_ref().filter(|before| before.principal == auth.principal);
                 match (kept, &write.action) {
-                    // The same login continues, so it must still end with the logouts that it has not seen.
+                    // Compaction continues the same login. Keep it unchanged, so that global logouts that it
+                    // has not seen still revoke it.
                     (Some(kept), KeyAction::Begin(birth))
                         if birth.succession == sojourn_model::command::Succession::Compaction =>
                     {
@@ -264,7 +276,8 @@ impl Keys {
         }
     }
 
-    /// Returns a response if nothing was applied and the sender is to try again.
+    /// Applies the commands in order. Returns `None` on success, or a response if nothing was applied and the
+    /// sender should retry.
     async fn apply_all(
         &self,
         commands: &[(Key, Command)],
@@ -281,6 +294,8 @@ impl Keys {
             }
             let mut now = self.now();
             let region = self.replication.region(now);
+            // Apply as many commands as possible without awaiting. The outer loop waits for a record, log
+            // space or a lease when needed.
             while let Some((key, command)) =
                 commands.get(done).filter(|(key, _)| region.may_write(engine.partition(key), now))
             {

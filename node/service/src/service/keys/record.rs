@@ -1,4 +1,6 @@
-//! PURE. What a request sees of a key.
+//! The view of a Redis key that request handlers receive.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use bytes::Bytes;
 use sojourn_model::session::retention::{OPEN_ENDED_MS, is_open_ended};
@@ -7,44 +9,46 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::{KeyLimits, KeyStatus};
 
-/// The attribute of a string.
+/// The name of the attribute that stores a Redis string.
 pub const VALUE: &str = "redis.value";
-/// The attribute with the order of the members of a JSON object that is stored member by member.
+/// The name of the attribute that stores the member order of a JSON object whose members are stored
+/// separately.
 pub const MEMBERS: &str = "redis.members";
-/// The attribute with the name of a listed key.
+/// The name of the attribute that stores the key's name, for keys with a listed prefix.
 pub const KEY: &str = "redis.key";
-/// The set with the members of a Redis set.
+/// The name of the session set that stores the members of a Redis set.
 pub const SET: &str = "redis.set";
 
-/// What is the same for all keys of a request.
+/// The namespace, time and limits that apply to all keys of a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
     pub namespace: &'a str,
     /// The time of the request, in milliseconds since the Unix epoch.
     pub now_ms: u64,
     pub limits: KeyLimits,
-    /// A key that is absent here may exist at a node that this one has not heard from.
+    /// Whether a key that is absent here may exist on a node that this node cannot currently reach.
     pub may_miss_keys: bool,
 }
 
-/// One key as a request finds it.
+/// The state of one Redis key, as passed to a request's handler.
 pub struct Opened<'r> {
     pub status: KeyStatus,
     pub generation: Generation,
-    /// False for a record that the last release must be able to read: it cannot start another generation.
+    /// Whether a new generation may start in this record. `false` if the previous release must still be able
+    /// to read it.
     pub is_reusable: bool,
-    /// If set, a new record must end by then, in milliseconds since the Unix epoch.
+    /// The latest allowed absolute deadline for a new record, in milliseconds since the Unix epoch.
     pub must_end_ms: Option<u64>,
-    /// Empty if there is none.
+    /// The encoded record. Empty if the key has no record.
     pub(crate) record: &'r [u8],
-    /// Set if the status is live.
+    /// The key's content and principal. Set only if `status` is `Live`.
     pub live: Option<LiveKey<'r>>,
 }
 
 /// The record of a live key.
 pub struct LiveKey<'r> {
     pub view: SessionView<'r>,
-    /// Empty if nobody has logged in.
+    /// The key's principal. Empty if no one is logged in.
     pub principal: &'r str,
 }
 
@@ -72,32 +76,35 @@ impl<'r> Opened<'r> {
         Self { status, generation, is_reusable: true, must_end_ms: None, record, live }
     }
 
-    /// Whether format 5 may have stored the key's current content in another record.
+    /// Returns whether format 5 may have stored the key's current content in another record.
     pub(super) fn may_have_later_life(&self) -> bool {
         self.generation == Generation::NONE
             && !matches!(self.status, KeyStatus::Live { .. } | KeyStatus::Unknown)
     }
 
-    /// Changes whenever the key is written or expires. Equal states have equal bytes, so all replicas agree on it.
+    /// Returns a hash that changes whenever the key is written or expires. Equal states have equal encodings,
+    /// so all replicas compute the same version.
     pub fn version(&self) -> u64 {
         version(self.record) ^ u64::from(self.live.is_some())
     }
 }
 
 impl LiveKey<'_> {
-    /// When the key expires by its own TTL, in milliseconds since the Unix epoch.
+    /// Returns when the key's TTL elapses, in milliseconds since the Unix epoch, or `None` if it has no TTL.
     pub fn expires_at_ms(&self) -> Option<u64> {
         let idle_timeout_ms = self.view.idle_timeout_ms();
         (idle_timeout_ms != OPEN_ENDED_MS).then(|| self.view.last_seen_ms().saturating_add(idle_timeout_ms))
     }
 
-    /// When the key ends whatever its TTL is, in milliseconds since the Unix epoch.
+    /// Returns when the key expires regardless of its TTL, in milliseconds since the Unix epoch, or `None` if
+    /// it has no absolute timeout.
     pub fn absolute_deadline_ms(&self) -> Option<u64> {
         let deadline_ms = self.view.absolute_deadline_ms();
         (!is_open_ended(self.view.created().wall_ms(), deadline_ms)).then_some(deadline_ms)
     }
 }
 
+/// Returns a hash of an encoded record, for detecting concurrent changes.
 pub(super) fn version(record: &[u8]) -> u64 {
     xxh3_64(record)
 }

@@ -1,4 +1,4 @@
-//! Gets an operation to the node that can run it.
+//! Routes a key operation to a node that can run it.
 
 use std::time::Duration;
 
@@ -12,11 +12,12 @@ use super::owner::{Operation, Request, Response};
 use super::wire;
 use crate::coordinator::{Deadline, Place};
 
-/// The longest pause before another try, if the view of the region does not change.
+/// The maximum delay before a retry. A change in the region's owners or leases triggers the retry earlier.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
 impl Keys {
-    /// The owner of a partition. If all its replicas in this region are down, each `attempt` names one in another region.
+    /// Returns a partition's owner. If all its replicas in this region are down, returns a replica in another
+    /// region, cycling through them as `attempt` increases.
     pub(super) fn owner_of(&self, partition: Partition, attempt: usize) -> Owner {
         let owner = self.replication.region(self.now()).owner(partition);
         if owner != Owner::Nobody {
@@ -35,7 +36,8 @@ impl Keys {
         Owner::Peer(replicas[attempt % replicas.len()])
     }
 
-    /// Runs an operation that takes no lock: on this replica if it is current, otherwise at the owner.
+    /// Runs an operation that takes no locks: on this replica if its leases allow reads, and otherwise on the
+    /// owner.
     pub(super) async fn read_anywhere(
         &self,
         partition: Partition,
@@ -60,7 +62,8 @@ impl Keys {
         }
     }
 
-    /// Runs an operation at one node. `ids` are the session IDs of the keys, for a commit at an outdated node.
+    /// Runs an operation on `node`, which may be this node. `ids` are the keys' session IDs, which only a
+    /// commit on a legacy node needs.
     pub(super) async fn send(
         &self,
         node: Owner,
@@ -84,7 +87,8 @@ impl Keys {
             self.replication.send_key_request(replica, wire::encode_request(request, timeout), timeout);
         let replaced = async {
             self.until_replaced(replica).await;
-            // A node that withdraws in order still responds to the writes that it took.
+            // A node that gives up ownership gracefully still responds to the writes that it accepted, so
+            // allow time for that.
             tokio::time::sleep(if writes { GONE_AFTER } else { Duration::ZERO }).await;
         };
         let error = tokio::select! {
@@ -96,12 +100,14 @@ impl Keys {
             },
             () = replaced, if was_claimant => format!("replica {replica} has stopped responding"),
         };
+        // Only a request without writes is safe to retry, because the owner may already have run it.
         if !writes {
             return Ok(Response::NotOwner);
         }
         Err(Failure::new(Reason::TimedOut, format!("{error}; the write may have been applied")))
     }
 
+    /// Waits until `replica` no longer claims to own partitions in this region.
     async fn until_replaced(&self, replica: ReplicaId) {
         loop {
             let changed = self.replication.region_changed();
@@ -112,10 +118,10 @@ impl Keys {
         }
     }
 
-    /// Waits before another try at an operation that has changed nothing.
+    /// Waits before retrying an operation that has changed nothing.
     ///
     /// # Errors
-    /// There is no time left, or this node can never own a partition again.
+    /// The deadline is too close, or the region has no owner and this node's engine has failed.
     pub(super) async fn pause(&self, deadline: Deadline) -> Result<(), Failure> {
         if !self.replication.region(self.now()).has_owners() {
             self.coordinator.engine.health()?;
@@ -126,7 +132,7 @@ impl Keys {
                 "no replica of the key is ready; nothing was changed",
             ));
         }
-        // Either way it is time to try again.
+        // Retry whether the region has changed or the delay has elapsed.
         let _ = tokio::time::timeout(RETRY_AFTER, self.replication.region_changed()).await;
         Ok(())
     }

@@ -14,27 +14,27 @@ use super::{KEY, KeyStatus, Keys, LiveKey, wire};
 use crate::access::Role;
 use crate::service::Permit;
 
-/// Records examined in one operation.
+/// The maximum number of records that one scan operation examines.
 const RECORDS_MAX: usize = 1_024;
-/// Records read from the engine at a time, which bounds the memory of a scan.
+/// The number of records read from the engine at a time, which bounds a scan's memory use.
 const PAGE_RECORDS: usize = 128;
-/// Partitions that a count works on concurrently.
+/// The number of partitions that are counted concurrently.
 const PARTITIONS_AT_ONCE: usize = 16;
 
-/// The live keys of a namespace among some records.
+/// The names and counts of a namespace's live keys in a range of records.
 #[derive(Clone, Debug, Default)]
 pub struct Scanned {
-    /// The stored names, if they were asked for.
+    /// The stored key names, if the scan requested them.
     pub names: Vec<Bytes>,
-    /// By the tag of their generation. Keys without a generation count under 0.
+    /// The number of keys for each generation tag. Keys without a generation are counted under tag 0.
     pub keys_by_tag: [u64; 4],
-    /// Keys without a stored name.
+    /// The number of keys that have no stored name.
     pub unnamed: u64,
-    /// Keys with a TTL.
+    /// The number of keys that have a TTL.
     pub(crate) expiring: u64,
-    /// Records in any namespace.
+    /// The number of records examined, including those of other namespaces.
     pub(super) examined: u64,
-    /// Where to continue; `None` at the end.
+    /// The record key after which to resume the scan, or `None` if the scan is complete.
     pub last: Option<Key>,
 }
 
@@ -54,14 +54,16 @@ impl Scanned {
 }
 
 impl Keys {
-    /// The names of the keys after a record key. Examines at least `records` records, if there are as many.
+    /// Returns the names of the keys that follow the cursor `after`. Examines about `records` records, or
+    /// fewer at the end of the scan.
     pub async fn scan(
         &self,
         permit: &Permit<'_>,
         after: Option<Key>,
         records: usize,
     ) -> Result<Scanned, Failure> {
-        // The name of a session key is its ID.
+        // Listing needs the export role, because the name of a key that stores a session is that session's
+        // ID.
         permit.require(Role::Export)?;
         self.check_ready()?;
         let namespace = permit.namespace().into();
@@ -87,7 +89,7 @@ impl Keys {
         Ok(scanned)
     }
 
-    /// Counts all keys of a namespace. This reads every record of the region once.
+    /// Counts all keys in the permit's namespace exactly. This reads every record in the region once.
     pub async fn count(&self, permit: &Permit<'_>) -> Result<Scanned, Failure> {
         permit.require(Role::Read)?;
         self.check_ready()?;
@@ -172,14 +174,16 @@ impl Keys {
                 break;
             }
             left -= wanted;
-            // A scan of memory never waits, and must not keep other requests from this thread.
+            // A scan of in-memory records never awaits I/O, so yield to avoid starving other requests on this
+            // thread.
             tokio::task::yield_now().await;
         }
         Ok(scanned)
     }
 }
 
-/// Returns the length of the name that it added.
+/// Counts a key in `scanned` unless it is empty, and adds its name if requested. Returns the length of the
+/// added name in bytes.
 fn add_key(scanned: &mut Scanned, mut key: LiveKey<'_>, wants_names: bool) -> Result<usize, Failure> {
     let mut name = None;
     let mut has_content = false;

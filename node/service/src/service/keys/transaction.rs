@@ -1,8 +1,9 @@
-//! Runs a request that has to wait: reads or locks its keys, calls its function, and commits the writes.
+//! The slow path for Redis requests: reads or locks the keys, calls the handler, and commits its writes.
 //!
-//! The function runs at the node of the client, so owners need to know nothing about Redis commands. A write of one key
-//! first runs against this node's replica and is committed if the owner has the same version. Everything else takes
-//! locks at the owners before it runs (two-phase locking), which makes it atomic across the region.
+//! The handler runs on the node that the client is connected to, so owners need to know nothing about Redis
+//! commands. A single-key write first runs optimistically against the local replica, and is committed if the
+//! owner has the same version. Multi-key requests and retries after a conflict first lock their keys at the
+//! owners (two-phase locking), which makes them atomic across the region.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,48 +31,52 @@ use crate::coordinator::{Deadline, KeyPolicy};
 use crate::service::Permit;
 
 const KEYS_MAX: usize = 65_536;
-/// The records that one request holds in memory, and that all large requests of a node hold together.
+/// The maximum size of the records that one request holds in memory, in bytes. All large requests on a node
+/// also share a budget of this size.
 pub(super) const RECORD_BYTES_MAX: usize = 256 << 20;
-/// A request that holds more is large. One key never is.
+/// The record bytes that a request may hold without using the shared memory budget. A single key always fits.
 const SMALL_RECORD_BYTES: usize = 2 << 20;
-/// How often a script may discover further keys.
+/// The maximum number of times that a script is rerun because it used undeclared keys.
 const ROUNDS_MAX: usize = 32;
-/// After so many conflicts a request pauses between tries, so that a conflict that persists does not occupy a core.
+/// The number of conflicts after which a request pauses between retries, so that a persistent conflict does
+/// not occupy a core.
 const IMMEDIATE_RETRIES: usize = 8;
 
-/// What a function makes of its keys.
+/// The result of running a request's handler on its keys.
 pub enum Decision {
-    /// The writes, each with the index of its key.
+    /// Commit these writes, each of which has the index of its key.
     Commit(Vec<(usize, KeyWrite)>),
-    /// It uses further keys. It is called again, with these after the others.
+    /// The handler needs these additional keys. It is called again with them appended to the list.
     Needs(Vec<Bytes>),
 }
 
-/// One key of a request.
+/// One key of a transaction, with its record and its owner.
 pub(super) struct Slot {
     pub(super) name: Bytes,
     pub(super) key: Key,
     pub(super) resolution: Option<Resolution>,
-    /// Empty if there is none.
+    /// The encoded record. Empty if the key has no record.
     record: Bytes,
     owner: Owner,
 }
 
+/// The state of one slow-path request. Dropping it releases its locks.
 struct Transaction<'a> {
     keys: &'a Arc<Keys>,
     namespace: Arc<str>,
     deadline: Deadline,
     id: u64,
     slots: Vec<Slot>,
-    /// Where locks may be held. They are released on drop.
+    /// The owners and keys for which this transaction may hold locks. The locks are released on drop.
     locked: Vec<(Owner, Vec<Key>)>,
-    /// Its share of `Keys::record_memory`.
+    /// This transaction's share of `KeyService::record_memory_budget`.
     memory: Vec<SemaphorePermit<'a>>,
 }
 
 impl Keys {
-    /// Calls `run` with the keys of these distinct names, and commits its writes atomically. `run` may be called several
-    /// times, and only its last call counts. `wait` is the outcome of an earlier attempt.
+    /// Calls `handler` on the keys in `names`, which must be distinct, and commits its writes atomically.
+    /// `handler` may be called several times, and only its last result is committed. `wait` is what an
+    /// earlier fast-path attempt returned, if there was one.
     pub async fn execute(
         self: &Arc<Self>,
         permit: &Permit<'_>,
@@ -82,6 +87,7 @@ impl Keys {
     ) -> Result<(), Failure> {
         permit.require(Role::Read)?;
         let began = self.now();
+        // The key is contended, so an optimistic commit would probably conflict.
         access.locks_first |= wait == Some(Wait::Lock);
         let execute = async {
             let _limit = permit.caller().enter()?;
@@ -113,7 +119,7 @@ impl Keys {
         executed.map(drop)
     }
 
-    /// The record of a key from a current replica; empty if there is none.
+    /// Reads a key's record from an up-to-date replica. Returns empty bytes if there is none.
     pub(super) async fn read_record(
         &self,
         namespace: &Arc<str>,
@@ -124,7 +130,7 @@ impl Keys {
         let partition = self.coordinator.engine.partition(&key);
         let operation = Operation::Read { transaction: 0, is_lookup: looks_up };
         let request = Request { namespace: namespace.clone(), keys: vec![key], operation };
-        // The owner does the lookup, so that a write that follows this read finds the key.
+        // Let the owner do the lookup, so that a write that follows this read finds the key there.
         let is_unknown = self.coordinator.engine.try_inspect(key, |record| record.is_none()) == Some(true);
         let prefers_owner = looks_up && is_unknown && self.replication.region(self.now()).has_other_regions();
         match self.read_anywhere(partition, &request, prefers_owner, deadline).await? {
@@ -150,6 +156,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
+    /// Reads the keys, calls the handler and commits, retrying after conflicts and owner changes. Returns the
+    /// method to count in the metrics.
     async fn run(
         &mut self,
         permit: &Permit<'_>,
@@ -161,6 +169,8 @@ impl Transaction<'_> {
         let mut rounds = 0;
         let mut conflicts = 0;
         for attempt in 0.. {
+            // Release the previous attempt's locks. The new attempt gets a new ID, so a delayed abort cannot
+            // release its locks.
             self.abort();
             self.id = keys.coordinator.env.rng.with(|rng| rng.random_range(1..=u64::MAX));
             let Some(locked_at) = self.read(&mut access, attempt).await? else {
@@ -195,7 +205,8 @@ impl Transaction<'_> {
                     self.add(names)?;
                 }
                 Decision::Commit(_) if !access.writes => return Ok(Method::Get),
-                // A commit at several owners must find all its locks, or it would be applied in part.
+                // The locks are about to expire, so start over. A commit on several owners that has lost a
+                // lock could be applied only in part.
                 Decision::Commit(_)
                     if self.locked.len() > 1 && keys.now() > locked_at + LOCK_TIME * 3 / 4 => {}
                 Decision::Commit(writes) => {
@@ -211,13 +222,14 @@ impl Transaction<'_> {
                     }
                 }
             }
-            // Nothing else lets the timeout of the request fire if all of this ran without a wait.
+            // Yield so that the request's timeout can fire even if this iteration never had to wait.
             tokio::task::yield_now().await;
         }
         Err(wire::malformed())
     }
 
-    /// Reads all records, and returns when the first lock was requested. `None`: an owner has changed.
+    /// Reads the records of all keys, locking them if necessary. Returns when the first lock was requested,
+    /// or `None` if an owner has changed.
     async fn read(&mut self, access: &mut KeyAccess, attempt: usize) -> Result<Option<Duration>, Failure> {
         let keys = self.keys;
         let mut is_current = true;
@@ -227,14 +239,16 @@ impl Transaction<'_> {
             is_current &= keys.replication.region(keys.now()).may_read(partition, keys.now());
         }
         let takes_locks = access.locks_first || self.slots.len() > 1 || access.writes && !is_current;
+        // Clear the flag, so that retries do not repeat the lookup.
         let looks_up = std::mem::take(&mut access.looks_up);
         let needs_lookup = looks_up && keys.may_need_lookup(&self.namespace).await?;
         if !takes_locks || needs_lookup {
-            // With locks the records are read again below, where their memory is accounted for.
+            // With locks, the records are read again below, where they count against the memory budget.
             let keep = |record| if takes_locks { Bytes::new() } else { record };
             let read = |slot: &Slot| {
                 keys.read_record(&self.namespace, slot.key, looks_up, self.deadline).map_ok(keep)
             };
+            // Without locks there is at most one key, so overwriting `records` for each chunk loses nothing.
             let mut records = Vec::new();
             for slots in self.slots.chunks(256) {
                 records = try_join_all(slots.iter().map(read)).await?;
@@ -247,6 +261,8 @@ impl Transaction<'_> {
         let locked_at = keys.now();
         let mut bytes = 0;
         for (owner, indexes) in self.by_owner() {
+            // Register the locks before requesting them, so that they are released even if the request fails
+            // or is canceled.
             self.locked.push((owner, indexes.iter().map(|index| self.slots[*index].key).collect()));
             let mut left = &indexes[..];
             while !left.is_empty() {
@@ -265,7 +281,7 @@ impl Transaction<'_> {
         Ok(Some(locked_at))
     }
 
-    /// Accounts for holding `bytes` of records in total.
+    /// Reserves enough of the shared memory budget to hold `bytes` of records in total.
     fn reserve_memory(&mut self, bytes: usize) -> Result<(), Failure> {
         if bytes > RECORD_BYTES_MAX {
             let message =
@@ -282,7 +298,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// The indexes of the slots in the global order of locks: by owner, then by key.
+    /// Groups the slot indexes by owner, in the global lock order: by the owner's replica ID, and then by
+    /// key.
     fn by_owner(&self) -> Vec<(Owner, Vec<usize>)> {
         let mut groups = BTreeMap::new();
         for (index, slot) in self.slots.iter().enumerate() {
@@ -314,7 +331,8 @@ impl Transaction<'_> {
         Ok(statuses)
     }
 
-    /// Redirects the slots whose content may be in another record. Returns whether they must be read again.
+    /// Redirects the slots whose content may be in another record, because of format 5 or a rotated ID
+    /// secret. Returns whether the keys must be read again.
     async fn resolve(
         &mut self,
         statuses: &[KeyStatus],
@@ -354,6 +372,7 @@ impl Transaction<'_> {
         Ok(Opened::new(&slot.record, view, status, principal))
     }
 
+    /// Builds the handler's view of a key, including the result of any legacy record search.
     fn open<'r>(
         &self,
         slot: &'r Slot,
@@ -375,6 +394,7 @@ impl Transaction<'_> {
         permit: &Permit<'_>,
         writes: Vec<(usize, KeyWrite)>,
     ) -> Result<Response, Failure> {
+        // Authorize every write before sending any, so that a denied write leaves all keys unchanged.
         let mut entries = Vec::new();
         for (index, write) in &writes {
             entries.extend(self.keys.authorize(permit, self.slots[*index].key, write)?);
@@ -395,6 +415,7 @@ impl Transaction<'_> {
             // The commits have released the locks.
             self.locked.clear();
         }
+        // After a conflict or an owner change, nothing was written. The retry creates its own audit entries.
         if !matches!(outcome, Ok(Response::Conflict | Response::NotOwner)) {
             let failed = outcome.as_ref().err().map(|failure| failure.reason().as_str());
             entries.into_iter().for_each(|entry| permit.caller().ended(Some(entry), failed));
@@ -402,7 +423,8 @@ impl Transaction<'_> {
         outcome
     }
 
-    /// One commit for each owner, or several if its writes do not fit into one message.
+    /// Splits the writes into one commit request per owner, or several if an owner's writes do not fit into
+    /// one message.
     fn split(&self, mut writes: BTreeMap<usize, KeyWrite>) -> Vec<(Owner, Request, Vec<String>)> {
         let mut chunks = Vec::new();
         for (owner, indexes) in self.by_owner() {
@@ -410,11 +432,14 @@ impl Transaction<'_> {
             let is_same_chunk = |index: &usize, _: &usize| {
                 bytes += writes.get(index).map_or(0, write_bytes);
                 let has_room = owner == Owner::Here || bytes < MESSAGE_BYTES;
+                // Reset the byte count when a new chunk starts.
                 bytes *= usize::from(has_room);
                 has_room
             };
             chunks.extend(indexes.chunk_by(is_same_chunk).map(|chunk| (owner, chunk.to_vec())));
         }
+        // With several parts, one may be applied while another is rejected, so the transaction can no longer
+        // restart.
         let is_decided = chunks.len() > 1;
         let part = |(owner, indexes): (Owner, Vec<usize>)| {
             let slots = || indexes.iter().map(|index| &self.slots[*index]);
@@ -432,7 +457,8 @@ impl Transaction<'_> {
         chunks.into_iter().map(part).collect()
     }
 
-    /// Commits one part of several. If its owner has changed, each key goes to its new owner, which compares the version.
+    /// Commits one part of a multi-part transaction. If the owner rejects it, sends each write separately to
+    /// its key's current owner, which checks the version.
     async fn commit_decided(
         &self,
         (owner, request, ids): (Owner, Request, Vec<String>),
@@ -469,7 +495,8 @@ impl Transaction<'_> {
         Ok(())
     }
 
-    /// Releases all locks without waiting. Those that this does not reach expire.
+    /// Releases all locks without waiting for a response. A lock whose release message is lost expires on its
+    /// own.
     fn abort(&mut self) {
         for (owner, keys) in self.locked.drain(..) {
             match owner {
@@ -498,7 +525,7 @@ impl Drop for Transaction<'_> {
 }
 
 impl Keys {
-    /// Whether a read command may have to ask other replicas.
+    /// Returns whether a read command may have to query other replicas.
     async fn may_need_lookup(&self, namespace: &str) -> Result<bool, Failure> {
         let level = self.coordinator.key_policy(namespace).await?.read_level();
         Ok(level != sojourn_replication::Consistency::LocalOne
@@ -506,7 +533,7 @@ impl Keys {
     }
 }
 
-/// About the size of a write in a message.
+/// Estimates the encoded size of a write, in bytes.
 fn write_bytes(write: &KeyWrite) -> usize {
     let changes = &write.changes;
     let set = changes.set_attributes.iter().map(|(name, value)| name.len() + value.bytes.len());

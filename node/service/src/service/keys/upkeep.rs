@@ -1,8 +1,9 @@
-//! Background work for keys that live longer than the records that end them.
+//! Background maintenance for keys that outlive the records of logouts and flushes.
 //!
-//! A global logout or a flush does not touch the keys that it ends, and a logout is remembered for 100 to 200 days. A key
-//! without a TTL would come back after that, or never be collected. So owners turn such keys into tombstones or expired
-//! records once a day, and keep the live ones in their principal's list.
+//! A global logout or a flush does not modify the keys that it revokes, and a logout is remembered for only
+//! 100 to 200 days. A key without a TTL would come back after that, or would never be garbage-collected. Once
+//! a day, owners therefore turn such keys into tombstones or expired records, and renew the session list
+//! entries of live keys.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -19,11 +20,13 @@ use super::record::version;
 use super::{KeyStatus, Keys};
 
 const TICK: Duration = Duration::from_secs(60);
-/// The first pass comes soon after a start, so that nodes that restart daily run it too.
+/// The tick at which the first pass runs. It is soon after startup, so that nodes that restart daily also run
+/// a pass.
 const FIRST_PASS_TICK: u64 = 10;
 const TICKS_PER_PASS: u64 = 24 * 60;
 const PAGE_RECORDS: usize = 128;
-/// No transaction of a client has this number except by a chance of one in 2^64.
+/// The transaction ID for maintenance writes. A client's random transaction ID collides with it with a
+/// probability of 1 in 2^64.
 const TRANSACTION: u64 = u64::MAX;
 
 impl Keys {
@@ -32,7 +35,7 @@ impl Keys {
         self.coordinator.env.spawn.spawn("keys.upkeep", Box::pin(keep_up(service)));
     }
 
-    /// One pass over the partitions that this node owns.
+    /// Revalidates the long-lived keys in all partitions that this node owns.
     pub(crate) async fn revalidate(&self) -> Result<(), Failure> {
         for partition in (0..Partition::global(self.coordinator.partition_count).0).map(Partition) {
             let mut after = None;
@@ -49,6 +52,8 @@ impl Keys {
         Ok(())
     }
 
+    /// Writes a logout or flush into a long-lived key's own record, or renews the key's session list entry if
+    /// it is still valid.
     async fn revalidate_key(&self, key: Key, record: &Bytes) -> Result<(), Failure> {
         let coordinator = &self.coordinator;
         let now_ms = coordinator.engine.trusted_wall_ms()?;
@@ -78,7 +83,7 @@ impl Keys {
             is_decided: false,
         };
         let request = Request { namespace, keys: vec![key], operation: Operation::Commit(commit) };
-        // After a conflict the key has new content, which the next pass judges.
+        // A conflict is ignored: the key has new content, which the next pass checks.
         coordinator.admitted(None, |deadline| self.serve(request, deadline)).await.map(drop)
     }
 }
@@ -96,6 +101,7 @@ async fn keep_up(service: Weak<Keys>) {
                 "the daily check of keys that have no TTL failed"
             );
         }
+        // Do not keep the service alive during the sleep.
         drop(keys);
         tokio::time::sleep(TICK).await;
     }

@@ -1,4 +1,4 @@
-//! Operations as messages between nodes.
+//! Encodes and decodes the key operations that nodes send to each other.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +17,15 @@ use super::owner::{Commit, Operation, Request, Response};
 use super::{Keys, Scanned};
 
 impl KeyHandler for Keys {
-    /// The sender has checked what its client may do.
+    /// Runs another node's key request. The sending node has already authorized its client.
     fn handle(self: Arc<Self>, request: pb::KeyRequest) -> BoxFuture<'static, pb::KeyResponse> {
         Box::pin(async move {
             let id = request.id;
             let timeout = Some(Duration::from_millis(request.timeout_ms.into()));
             let serve = async {
                 let request = decode_request(request).ok_or_else(malformed)?;
-                // A node that stops waits for the requests that it took, and leaves further ones to the next owner.
+                // A graceful shutdown waits for accepted requests, and leaves new ones to the next owner.
+                // Aborts are always accepted, because they only release locks.
                 let _in_flight = match self.coordinator.enter() {
                     Ok(in_flight) => Some(in_flight),
                     Err(_) if matches!(request.operation, Operation::Abort { .. }) => None,
@@ -41,7 +42,7 @@ pub(super) fn malformed() -> Failure {
     Failure::new(Reason::Internal, "received a malformed message from another node")
 }
 
-/// The kind of response that an operation has.
+/// The type of response that a successful operation returns.
 #[derive(Clone, Copy)]
 pub(super) enum Expected {
     Records,
@@ -177,7 +178,8 @@ fn decode_write(write: pb::KeyWrite, namespace: &Arc<str>) -> Option<(usize, Key
     Some((write.key.try_into().ok()?, KeyWrite { action, generation, now_ms: write.now_ms, changes, ttl }))
 }
 
-/// Keys have no counters, and their logins consist of a principal, a level and a time.
+/// Encodes the changes to a Redis key. Keys have no counters, and their logins have only a principal, a level
+/// and a time.
 pub(super) fn encode_changes(changes: Changes) -> session::Changes {
     use session::value::Kind;
     let value = |Value { kind, bytes }| {

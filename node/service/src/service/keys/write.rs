@@ -1,4 +1,4 @@
-//! The steps that every write of a key takes: authorization, application, and acknowledgment.
+//! The steps that every write to a Redis key goes through: authorization, application and acknowledgment.
 
 use std::time::Duration;
 
@@ -17,11 +17,13 @@ use crate::audit::Entry;
 use crate::coordinator::KeyPolicy;
 use crate::service::Permit;
 
-/// Writes that are applied here. Their responses must wait for [`Keys::acknowledge`].
+/// Writes that have been applied locally. Their responses must wait for
+/// [`KeyService::wait_until_acknowledged`].
 #[derive(Debug, Default)]
 pub struct Unacknowledged {
+    /// The partition and sequence number of each write.
     writes: Vec<(Partition, u64)>,
-    /// Those for which a policy demands confirmations from the disks of other replicas.
+    /// The writes for which the policy requires other replicas to confirm a sync to disk.
     confirmations: Vec<(Partition, Dot, Consistency)>,
     last_block: u64,
     needs_sync: bool,
@@ -38,8 +40,8 @@ impl Unacknowledged {
         self.last_block = self.last_block.max(logged.block);
     }
 
-    /// To be called after a write. If the process was paused since it checked its leases, another node may have taken
-    /// over, and the write must not be reported as atomic.
+    /// Checks after a write that no other node can have taken over as owner. That can happen if the process
+    /// was paused after it checked its leases, and the write must then not be reported as atomic.
     pub(super) fn check_ownership(&mut self, region: &RegionView, now: Duration) {
         self.is_in_doubt |= now > region.write_until().saturating_add(GONE_AFTER - LEASE);
     }
@@ -47,13 +49,13 @@ impl Unacknowledged {
 
 pub(super) enum Applied {
     Done,
-    /// The record is not in memory, or the log has no room.
+    /// The record is not in memory, or the log is full. Nothing was changed.
     Unprepared,
     /// A delete or a higher generation has arrived from another region since the key was read.
     Superseded,
 }
 
-/// The request that metrics count a write as.
+/// Returns the method under which a write is counted in the metrics.
 pub(super) fn method_of(write: &KeyWrite) -> Method {
     match &write.action {
         KeyAction::Begin(birth) if birth.succession != Succession::Compaction => Method::Create,
@@ -64,7 +66,7 @@ pub(super) fn method_of(write: &KeyWrite) -> Method {
 }
 
 impl Keys {
-    /// Checks the grant and the quota of a write, and starts its line in the audit log if it needs one.
+    /// Checks the client's role and quota for a write, and starts an audit log entry if the write needs one.
     pub(super) fn authorize(
         &self,
         permit: &Permit<'_>,
@@ -93,7 +95,8 @@ impl Keys {
         }))
     }
 
-    /// The caller owns the partition and excludes other writers of the key.
+    /// Applies a write without waiting, and adds it to `unacknowledged`. The caller must own the partition
+    /// and exclude other writers of the key.
     pub(super) fn apply(
         &self,
         key: Key,
@@ -124,8 +127,8 @@ impl Keys {
         Ok(Applied::Done)
     }
 
-    /// A write command that changes nothing, such as a second `DEL`, reports the effect of earlier writes. Those may not
-    /// be acknowledged yet, so it waits for them.
+    /// Makes the response wait for the key's earlier writes. A write command that changes nothing, such as a
+    /// second `DEL`, reports the effect of those writes, which may not be acknowledged yet.
     pub(super) fn note_unchanged(&self, key: Key, unacknowledged: &mut Unacknowledged) {
         let engine = &self.coordinator.engine;
         if let Some(logged) = engine.last_logged(&key) {
@@ -133,10 +136,11 @@ impl Keys {
         }
     }
 
-    /// Waits until every ready node of the region returns these writes, and they survive the end of this process.
+    /// Waits until these writes are visible on every ready node in the region, and would survive a crash of
+    /// this process.
     ///
     /// # Errors
-    /// The writes are applied here, but may be lost or may not have been atomic.
+    /// The writes were applied locally, but may be lost or may not have been atomic.
     pub async fn acknowledge(&self, unacknowledged: Unacknowledged) -> Result<(), Failure> {
         if unacknowledged.is_empty() {
             return Ok(());
@@ -145,6 +149,8 @@ impl Keys {
         let deadline = self.deadline();
         let is_replicated = sojourn_model::injected_bug!(AckSkipsReplicas)
             || self.replication.wait_for_region(&unacknowledged.writes).await;
+        // If no other replica has the writes in memory, they must at least reach the operating system to
+        // survive a process crash.
         if unacknowledged.needs_sync {
             engine.synced_block(unacknowledged.last_block).await?;
         } else if !is_replicated {
@@ -153,7 +159,8 @@ impl Keys {
         if !unacknowledged.confirmations.is_empty() {
             let wait = deadline.left_to_wait(&*self.coordinator.env.clock) / 2;
             let confirm = |(partition, dot, level)| self.replication.wait_acks(partition, dot, level, wait);
-            // A shortfall is no error: the write is applied and keeps spreading, and a Redis client knows nothing between.
+            // Missing confirmations are not an error: the write was applied and continues to replicate, and
+            // Redis clients have no concept of partial success.
             futures::future::join_all(unacknowledged.confirmations.into_iter().map(confirm)).await;
         }
         if unacknowledged.is_in_doubt {

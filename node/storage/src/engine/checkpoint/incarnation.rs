@@ -1,4 +1,4 @@
-//! What each start notes on the disk about itself: its incarnation and its wall clock.
+//! Persists the incarnation and the wall clock time of each startup.
 
 use sojourn_base::env::{Rng, SharedRng};
 
@@ -6,11 +6,11 @@ use crate::engine::error::EngineError;
 use crate::store::keys::{Incarnation, LatestStart, MetaValue};
 use crate::store::{Batch, Store, StoreError};
 
-/// The largest step from one incarnation to the next.
+/// The maximum increase from one incarnation to the next.
 const INCARNATION_STEP_MAX: u32 = 1 << 14;
 
-/// Notes the wall clock of this start, and returns the latest one of all earlier starts, in
-/// milliseconds. The note is synced together with the incarnation.
+/// Stores the wall clock time of this startup, and returns the latest time of any earlier startup, in
+/// milliseconds. The write is synced later, together with the incarnation.
 pub(super) fn latest_start(store: &dyn Store, now_ms: u64) -> Result<u64, StoreError> {
     let latest_ms = LatestStart::get(store)?.map_or(0, |latest| latest.0);
     let mut batch = Batch::default();
@@ -19,9 +19,11 @@ pub(super) fn latest_start(store: &dyn Store, now_ms: u64) -> Result<u64, StoreE
     Ok(latest_ms)
 }
 
-/// Gives this start an incarnation of its own. It grows by a random step, so that a start from an
-/// old copy of the disk does not get the incarnation of a start that came after the copy: the two
-/// would give the same dots to different writes.
+/// Assigns a new incarnation to this run, and syncs it to disk.
+///
+/// The incarnation grows by a random step. With a fixed step, a node restored from an old disk snapshot would
+/// reuse the incarnation of a run that followed the snapshot. The two runs would then assign the same dots to
+/// different writes.
 pub(super) fn advance_incarnation(store: &dyn Store, rng: &SharedRng) -> Result<u32, EngineError> {
     let last = Incarnation::get(store)?.map_or(0, |last| last.0);
     if sojourn_model::injected_bug!(IncarnationStays) && last > 0 {
@@ -34,8 +36,7 @@ pub(super) fn advance_incarnation(store: &dyn Store, rng: &SharedRng) -> Result<
     let mut batch = Batch::default();
     Incarnation(next).put(&mut batch);
     store.apply(batch)?;
-    // Without this sync, a start after a crash could get the same incarnation, and so give the same
-    // dots again.
+    // Without this sync, a restart after a crash could get the same incarnation, and would then reuse dots.
     store.sync()?;
     Ok(next)
 }

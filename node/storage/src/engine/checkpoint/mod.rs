@@ -1,10 +1,10 @@
-//! Writes changed records behind: each checkpoint puts them into the store, together with the
-//! version vector and the digest of their partition. All changes of a record since the last
-//! checkpoint are one write.
+//! Checkpoints, which write changed records to the store together with their partition's version vector and
+//! digest. All changes to a record since the previous checkpoint result in a single write.
 //!
-//! A checkpoint waits until the log has grown by several times what it would write, within bounds.
+//! Under load, a checkpoint is postponed for a limited time, until the log has grown by a multiple of the
+//! dirty bytes.
 //!
-//! A start reads the last checkpoint and then replays the log after it (`open`).
+//! At startup, `open` loads the last checkpoint and replays the log after it.
 
 mod incarnation;
 mod open;
@@ -23,53 +23,58 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::{PartitionState, Snapshot};
 use crate::engine::shared::{Cell, Shared};
 
-/// After so many intervals a checkpoint follows, however little has changed.
+/// The maximum number of intervals between checkpoints, regardless of how little the log has grown.
 const INTERVALS_MAX: u32 = 12;
 
-/// The log grows by so many times what a checkpoint would write before there is one. The database takes several times as
-/// long for a byte as the log does.
+/// A checkpoint runs once the log has grown by this multiple of the dirty bytes. Writing a byte to the
+/// database takes several times as long as writing it to the log.
 const LOGGED_TIMES: u64 = 4;
 
-/// A checkpoint takes the partitions in about so many groups, each for one sync of the log. A record that changes between
-/// being taken and being written is in memory twice, and leaves a gap there.
+/// The approximate number of groups in which a checkpoint processes the partitions.
+///
+/// Each group costs one log sync. Smaller groups save memory: a record that changes between its snapshot and
+/// its write is in memory twice, and fragments the heap.
 const GROUPS: usize = 32;
 const GROUP_BYTES_MIN: usize = 4 << 20;
 
-/// When the last checkpoint was, counted by what was written to the log since the start.
+/// Tracks log growth and elapsed intervals since the last checkpoint, to decide when to run the next one.
 #[derive(Default)]
 pub(super) struct Pace {
     checkpointed_bytes: u64,
-    /// At the end of the last interval.
+    /// The total bytes written to the log, as of the end of the previous interval.
     looked_bytes: u64,
     intervals: u32,
 }
 
 impl Shared {
-    /// Whether a checkpoint would write much less than the log has since the last one. Without this, a change of 20 bytes
-    /// in each of many large sessions would have all of them written, again and again. Asked once after each interval.
+    /// Returns whether to run a checkpoint now instead of postponing it. Call this once after each interval.
+    ///
+    /// A checkpoint is postponed while it would be expensive compared with the log's growth. Otherwise, a
+    /// 20-byte change to each of many large sessions would rewrite all of them in every interval.
     pub(super) fn is_worth_a_checkpoint(&self, pace: &mut Pace) -> bool {
         let written_bytes = self.log.written_bytes();
         let is_calm = written_bytes == std::mem::replace(&mut pace.looked_bytes, written_bytes);
         pace.intervals += 1;
         let logged_bytes = written_bytes.saturating_sub(pace.checkpointed_bytes);
         let dirty_bytes = self.dirty_bytes.load(Ordering::Relaxed) as u64;
-        // After a crash a start replays no more than that, and what was written in one interval.
+        // This limits the log replay after a crash to this many bytes, plus the writes of one interval.
         let replayed_bytes_max = self.config.log_disk_bytes_max / 2;
         is_calm
             || pace.intervals >= INTERVALS_MAX
             || logged_bytes >= dirty_bytes.saturating_mul(LOGGED_TIMES).min(replayed_bytes_max)
             || self.log.is_too_large()
-            // Nothing else makes these last, and a node that hands a partition over relies on it.
+            // Only a checkpoint makes unlogged writes durable, and a node that hands over a partition relies
+            // on that.
             || self.cells.iter().any(|cell| cell.state.lock().has_unlogged())
     }
 
-    /// A checkpoint begins.
+    /// Returns the pacing state for a checkpoint that starts now.
     pub(super) fn begins_anew(&self) -> Pace {
         let written_bytes = self.log.written_bytes();
         Pace { checkpointed_bytes: written_bytes, looked_bytes: written_bytes, intervals: 0 }
     }
 
-    /// Writes and syncs everything that has changed, then drops log blocks that are no longer
+    /// Writes all changed records to the store and syncs it. Then deletes the log blocks that are no longer
     /// needed.
     pub(super) async fn checkpoint(self: &Arc<Self>) -> Result<(), EngineError> {
         let _one_at_a_time = self.checkpoint_gate.lock().await;
@@ -77,8 +82,9 @@ impl Shared {
         let group_bytes = (self.dirty_bytes.load(Ordering::Relaxed) / GROUPS).max(GROUP_BYTES_MIN);
         let (mut partitions, mut written) = ((0..).map(Partition).zip(&self.cells), Vec::new());
         while let Some(begun) = self.begin_group(&mut partitions, group_bytes) {
-            // The log first. If a crash kept records without their log entries, this node could not send these
-            // writes to peers one by one. The two lie apart, so only a sync keeps them in order.
+            // Sync the log first. If records survived a crash without their log entries, this node could not
+            // send those writes to peers as entries. The log and the database are separate files, so only a
+            // sync orders their writes.
             if let Some(block) = self.log.newest() {
                 self.log.synced(block).await?;
             }
@@ -91,8 +97,7 @@ impl Shared {
             }
         }
         if !written.is_empty() {
-            // The sync of the log does not cover these writes: states merged from peers are in no
-            // log block.
+            // The log sync is not enough, because states merged from peers are not in the log.
             self.on_disk(|shared| shared.store.sync()).await?;
             written.iter().for_each(|cell| self.with(cell, PartitionState::checkpoint_synced));
             self.checkpointed.notify_waiters();
@@ -100,7 +105,8 @@ impl Shared {
         self.truncate_log().await
     }
 
-    /// Takes the changes of the next partitions, until they have so many bytes. None if no partition is left that has any.
+    /// Snapshots the changes of the next partitions until they total at least `group_bytes`. Returns `None`
+    /// if no remaining partition has changes.
     fn begin_group<'c>(
         &self,
         partitions: impl Iterator<Item = (Partition, &'c Cell)>,
@@ -121,7 +127,8 @@ impl Shared {
         (!begun.is_empty()).then_some(begun)
     }
 
-    /// Drops the oldest log blocks if the log is too large, but none that a start would need.
+    /// Deletes the oldest log blocks if the log exceeds its size limit. Keeps the blocks that crash recovery
+    /// would need.
     pub(super) async fn trim_log(self: &Arc<Self>) -> Result<(), EngineError> {
         if !self.log.is_too_large() {
             return Ok(());
@@ -131,8 +138,8 @@ impl Shared {
     }
 
     async fn truncate_log(self: &Arc<Self>) -> Result<(), EngineError> {
-        // Taken before the partitions are looked at: entries that are logged meanwhile are in this
-        // block or later ones, which then stay.
+        // Read this before inspecting the partitions. Entries that are appended in the meantime go into this
+        // block or later ones, which are kept.
         let newest = self.log.newest().unwrap_or_default();
         let needed =
             self.cells.iter().filter_map(|cell| cell.state.lock().needed_block()).fold(newest, u64::min);

@@ -1,4 +1,4 @@
-//! Opens an engine on a store.
+//! Opens the engine and recovers its state from the store.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize};
@@ -34,12 +34,12 @@ use crate::store::keys::{Incarnation, MetaValue, PartitionKey, StoreKey};
 use crate::store::{Store, StoreError, Tree};
 
 impl Engine {
-    /// Loads the last checkpoint, replays the log after it, and advances and syncs the incarnation,
-    /// so that no dot is ever used twice. Waits for the disk.
+    /// Opens the engine by loading the last checkpoint and replaying the log after it. Also advances and
+    /// syncs the incarnation, so that no dot is ever used twice. Blocks on disk I/O.
     ///
     /// # Errors
-    /// [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) for a setting out
-    /// of range, [`EngineError::Store`] if the disk fails or holds what cannot be read.
+    /// Returns [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if a setting is out
+    /// of range, and [`EngineError::Store`] if the disk fails or contains unreadable data.
     pub fn open(
         store: Arc<dyn Store>,
         config: EngineConfig,
@@ -53,7 +53,10 @@ impl Engine {
         let cells = load_cells(&*store, &config, &*env.clock)?;
         let StoredLog { blocks, next, hlc } = StoredLog::read(&*store)?;
         let global_filter = cells.last().map(|global| global.state.lock().make_global()).unwrap_or_default();
+        // The upper 48 bits of a hybrid logical clock timestamp are the wall clock time in milliseconds.
         let earlier_wall_ms = earlier_wall_ms.max(hlc >> 16);
+        // This matters only if a peer later reveals that the disk is an old snapshot. Peers may then have
+        // deleted tombstones that the snapshot never received.
         let is_outdated =
             earlier_wall_ms > 0 && env.clock.wall_ms().saturating_sub(earlier_wall_ms) > RETENTION_MS;
         let shared = Shared {
@@ -117,23 +120,25 @@ impl Shared {
     }
 }
 
-/// Before this start, sessions may have been removed that expired up to this time, in milliseconds.
+/// Returns the latest expiry time of the sessions that an earlier run may already have removed, in
+/// milliseconds since the Unix epoch.
 fn removed_before_ms(config: &EngineConfig, now_ms: u64) -> u64 {
     now_ms.saturating_sub(config.removal_margin_ms.saturating_add(config.clock_offset_max_ms))
 }
 
-/// A timestamp above all that this node gave before a crash, even if the wall clock has gone back.
-/// That includes the timestamps of writes that were never synced here, since peers may have those
+/// Returns a timestamp above all those that this node assigned before a crash, even if the wall clock has
+/// moved backward. That includes the timestamps of unsynced writes, because peers may have received those
 /// writes.
 fn first_stamp(logged: u64, config: &EngineConfig) -> u64 {
     match logged >> 16 {
         _ if sojourn_model::injected_bug!(ClockGoesBackAtStart) => 0,
         0 => logged,
+        // Unsynced writes can be up to one sync interval newer than the last logged timestamp.
         logged_ms => from_wall_ms(logged_ms.saturating_add(config.sync_interval_ms)),
     }
 }
 
-/// The partitions as the last checkpoint left them.
+/// Loads the state of every partition from the last checkpoint.
 fn load_cells(store: &dyn Store, config: &EngineConfig, clock: &dyn Clock) -> Result<Vec<Cell>, EngineError> {
     let range = PartitionKey::range();
     let count = config.partitions().count();
@@ -159,6 +164,7 @@ fn load_cells(store: &dyn Store, config: &EngineConfig, clock: &dyn Clock) -> Re
             }
         };
         if let StoredPartition::Held(metadata) = slot {
+            // Time spent waiting before the restart is not persisted, so both timers start over.
             metadata.vectors.advertise_refused_again(clock.wall_ms());
             metadata.ahead_of_log.wait_anew(clock.monotonic());
         }

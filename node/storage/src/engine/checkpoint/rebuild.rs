@@ -1,7 +1,8 @@
-//! Rebuilds the corrupt metadata of a partition from its records.
+//! Rebuilds a partition's corrupt metadata from its records.
 //!
-//! The version vector cannot be recovered and stays empty. That is safe: the node then claims to hold less than it does,
-//! peers send the rest again, and merging is idempotent. Its own new writes have a new origin.
+//! The version vector cannot be recovered, and stays empty. That is safe: the node reports fewer writes than
+//! it has, peers resend them, and merging is idempotent. New local writes use a new origin, so no dot is
+//! reused.
 
 use sojourn_model::session::{DecodeLimits, Liveness, Partition, Session};
 
@@ -10,7 +11,7 @@ use crate::engine::partition::metadata::Metadata;
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{Store, StoreError, Tree};
 
-/// Records that are read at once.
+/// The number of records to read per scan.
 const PAGE_ITEMS: usize = 256;
 
 pub(super) fn rebuild_metadata(store: &dyn Store, partition: Partition) -> Result<Metadata, StoreError> {
@@ -25,7 +26,7 @@ pub(super) fn rebuild_metadata(store: &dyn Store, partition: Partition) -> Resul
         }
         for (place, state) in page {
             let key = RecordKey::decode(&place)?.key;
-            // A corrupt record is quarantined when the recount reads it.
+            // A corrupt record is counted here, and quarantined later when the digest rebuild reads it.
             let session =
                 state.and_then(|state| Session::decode(&state.into(), &DecodeLimits::default()).ok());
             if session.is_some_and(|session| session.liveness(0) == Liveness::Partial) {

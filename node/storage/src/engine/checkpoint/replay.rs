@@ -1,4 +1,4 @@
-//! Replays the log after a restart: merges the entries that are newer than the checkpoint.
+//! Replays the log at startup, by merging the entries that the last checkpoint does not include.
 
 use bytes::Bytes;
 use sojourn_model::session::Session;
@@ -12,7 +12,8 @@ use crate::engine::shared::{Cell, Shared};
 use crate::store::StoreError;
 
 impl Shared {
-    /// Brings the partitions from their checkpoint to the end of the log.
+    /// Applies the entries in `blocks`, to bring all partitions from their last checkpoint to the end of the
+    /// log.
     pub(super) fn replay(&self, blocks: impl Iterator<Item = u64>) -> Result<(), EngineError> {
         for number in blocks {
             let Some(block) = read_block(&*self.store, number)? else { continue };
@@ -26,12 +27,15 @@ impl Shared {
 
     fn replay_entry(&self, cell: &Cell, entry: &LogEntry, block: u64) -> Result<(), EngineError> {
         self.with(cell, |state| {
+            // Skip entries from before the partition was released. They are only waiting to be deleted.
             if state.is_left_in(block) {
                 return Ok(());
             }
+            // Index the entry even if the checkpoint includes it, because peers may still need it for
+            // catch-up.
             state.index.add(entry.dot(), block);
-            // A checkpoint writes the version vector together with the records. So the records
-            // contain every entry that the vector names.
+            // A checkpoint writes the version vector and the records atomically, so the records already
+            // contain every entry that the vector covers.
             if state.vectors.contains(entry.dot()) {
                 return Ok(());
             }
@@ -59,7 +63,8 @@ impl Shared {
         })
     }
 
-    /// The state of an entry's record, read from the store if it must be. Waits for the disk.
+    /// Returns the current state of the record that `entry` changes, and loads it from the store if
+    /// necessary. Blocks on disk I/O.
     fn held_state(&self, state: &mut PartitionState, entry: &LogEntry) -> Result<Option<Bytes>, StoreError> {
         let mut loaded = None;
         loop {

@@ -1,4 +1,5 @@
-//! Detects a start from an old snapshot of the disk, by comparing the disk with what peers remember of it.
+//! Detects that a node was started from an old disk snapshot, by comparing the disk with what peers remember
+//! about it.
 
 use tokio::sync::watch;
 
@@ -7,32 +8,37 @@ use crate::engine::error::EngineError;
 use crate::store::keys::{Incarnation, MetaKey, MetaValue, RestoredSnapshot, StoreKey};
 use crate::store::{Batch, Store, StoreError, Tree};
 
-/// How far a disk has come. Both numbers survive a power loss, so they go back only if the disk does.
+/// A high-water mark of the data on a node's disk. Both numbers survive a power loss, so they decrease only
+/// if the disk is restored from a snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskMark {
-    /// Of the latest start.
+    /// The incarnation of the most recent run.
     pub incarnation: u32,
-    /// All log blocks below this one are synced.
+    /// The number of the first log block that is not yet synced. All earlier blocks are synced.
     pub synced_block: u64,
 }
 
-/// What a node that has started from an old snapshot must do.
+/// The action that a node must take after it has started from an old disk snapshot. The variants are ordered
+/// by severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rollback {
-    /// Catch up from its peers, as after any absence.
+    /// Catch up from peers, as after any other downtime.
     CatchUp,
-    /// Start again: a lost start had this incarnation or a higher one, so peers may have retired it.
+    /// Restart with a higher incarnation. A run that the snapshot predates had the current incarnation or a
+    /// higher one, so peers may have retired it.
     Restart {
-        /// The next start must get a higher one.
+        /// The incarnation that peers remember. The next run must use a higher one.
         known_incarnation: u32,
     },
-    /// Stop for good: the snapshot may hold keys whose tombstones the peers have already removed.
+    /// Stop permanently, because the snapshot may contain keys whose tombstones the peers have already
+    /// removed.
     Outdated,
 }
 
-/// The disk as this start found it.
+/// The state of the disk at startup, and any rollback that has been detected since.
 pub(in crate::engine) struct Opened {
     mark: DiskMark,
+    /// Whether the latest time on the disk was older than the tombstone retention period at startup.
     is_outdated: bool,
     rollback: watch::Sender<Option<Rollback>>,
 }
@@ -43,12 +49,15 @@ impl Opened {
     }
 }
 
-/// The remedy for [`Rollback::Outdated`].
+/// The error message for [`RollbackAction::Outdated`], including the remedy.
 const OUTDATED: &str = "it was restored from a snapshot that is older than the tombstone retention period, \
     so it could resurrect deleted keys; empty the data directory and run `sojourn node replace` with this \
     node's name";
 
-/// What the previous start has left to do about a rollback. Peers know that start, so they report nothing any more.
+/// Reads and clears the rollback marker that the previous run stored. Fails if the marker says that the
+/// snapshot is too old.
+///
+/// The marker is needed because peers now remember the previous run, and will not reveal the rollback again.
 pub(super) fn take_stored_rollback(store: &dyn Store) -> Result<Option<Rollback>, StoreError> {
     let Some(RestoredSnapshot { is_outdated }) = RestoredSnapshot::get(store)? else { return Ok(None) };
     if is_outdated {
@@ -65,13 +74,14 @@ fn outdated() -> StoreError {
 }
 
 impl Engine {
-    /// How far the disk has come now.
+    /// Returns the disk's current high-water mark.
     #[must_use]
     pub fn disk_mark(&self) -> DiskMark {
         DiskMark { incarnation: self.shared.incarnation, synced_block: self.shared.log.synced_below() }
     }
 
-    /// A peer remembers this of earlier starts. If the disk lacked any of it, [`Self::rollbacks`] reports that.
+    /// Compares the disk's state at startup with the high-water mark that a peer remembers from earlier runs.
+    /// If the disk was behind, [`Self::subscribe_rollbacks`] reports a rollback.
     pub fn compare_with_remembered(&self, remembered: DiskMark) {
         let opened = &self.shared.opened;
         if remembered.incarnation <= opened.mark.incarnation
@@ -86,19 +96,23 @@ impl Engine {
         } else {
             Rollback::CatchUp
         });
+        // Peers can remember different marks. Keep the most severe action, and notify subscribers only when
+        // it escalates.
         opened.rollback.send_if_modified(|known| std::mem::replace(known, found.max(*known)) < found);
     }
 
-    /// Reports whether this node has started from an old snapshot.
+    /// Subscribes to rollback detection. The value is `Some` once this node is known to have started from an
+    /// old disk snapshot.
     #[must_use]
     pub fn rollbacks(&self) -> watch::Receiver<Option<Rollback>> {
         self.shared.opened.rollback.subscribe()
     }
 
-    /// Stores what the next start must know of a rollback.
+    /// Persists a rollback marker for the next run. Does nothing if the node only needs to catch up.
     ///
     /// # Errors
-    /// The disk fails. After [`Rollback::Outdated`], the error with which each later start fails too.
+    /// Fails if the disk fails. For [`RollbackAction::Outdated`], it always returns the error with which
+    /// every later startup will also fail.
     pub async fn store_rollback(&self, rollback: Rollback) -> Result<(), EngineError> {
         let mut batch = Batch::default();
         match rollback {

@@ -1,4 +1,4 @@
-//! Finds out which log blocks the disk holds after a restart.
+//! Scans the log on disk at startup, to find its intact blocks.
 
 use std::collections::BTreeMap;
 
@@ -7,22 +7,24 @@ use crate::engine::log::decode_block;
 use crate::store::keys::{BlockKey, StoreKey};
 use crate::store::{Batch, Store, StoreError, Tree};
 
-/// Blocks that are read at once.
+/// The number of blocks to read per scan.
 const PAGE_BLOCKS: usize = 32;
 
-/// The log as the disk holds it.
+/// A summary of the log that was found on disk at startup.
 pub(super) struct StoredLog {
-    /// Readable blocks with their size.
+    /// The size of each readable block in bytes, by block number.
     pub(super) blocks: BTreeMap<u64, u64>,
-    /// The number of the next block.
+    /// The number to assign to the next block.
     pub(super) next: u64,
-    /// The highest timestamp that the blocks name.
+    /// The highest timestamp in any block header.
     pub(super) hlc: u64,
 }
 
 impl StoredLog {
-    /// Reads every block, and drops those that are damaged. If the last one is torn, none of its
-    /// writes was acknowledged as synced. The entries of any other are sent again by peers.
+    /// Reads every block, and deletes the corrupt ones.
+    ///
+    /// If the last block is torn, none of its writes was acknowledged as synced. Peers resend the entries of
+    /// any other corrupt block.
     pub(super) fn read(store: &dyn Store) -> Result<Self, StoreError> {
         let mut log = Self { blocks: BTreeMap::new(), next: 1, hlc: 0 };
         let mut broken = Batch::default();
@@ -51,6 +53,8 @@ impl StoredLog {
                         broken.remove(Tree::Log, place);
                     }
                 }
+                // Advance past corrupt blocks too, so that the scan makes progress and this run does not
+                // reuse their numbers.
                 log.next = number + 1;
             }
             if is_last {

@@ -1,20 +1,21 @@
-//! When a session is over on every node, so that its record can be removed.
+//! Decides when a session has expired on every node, so that its record can be deleted.
 //!
-//! A record that one replica removes while another still serves the session would come back with
-//! the next merge.
+//! If one replica deleted a record while another still served the session, the next merge would bring the
+//! record back.
 
 use sojourn_model::session::Session;
 
 use crate::engine::shared::Shared;
 
 impl Shared {
-    /// True if a session is past its retention on all nodes, so that its record can be
-    /// removed. Never true while no peer has confirmed this node's clock.
+    /// Returns whether the session's retention period has ended on all nodes, so that its record can be
+    /// deleted. Always returns `false` while this node's clock is unverified.
     pub(in crate::engine) fn is_removable(&self, session: &Session, now_ms: u64) -> bool {
         self.is_past(session.retained_until_ms(), now_ms) && self.removal_wall_ms().is_some()
     }
 
-    /// True if a deadline has passed by the clocks of all nodes: by more than they can differ.
+    /// Returns whether `deadline_ms` has passed on every node's clock, allowing for the maximum clock offset
+    /// and a safety margin.
     pub(super) fn is_past(&self, deadline_ms: u64, now_ms: u64) -> bool {
         if sojourn_model::injected_bug!(RemovalHasNoMargin) {
             return now_ms > deadline_ms;

@@ -1,15 +1,15 @@
-//! Ends sessions that have been idle for too long, so that their content is not kept until the
+//! Ends sessions that have exceeded their idle timeout, so that their content is not stored until the
 //! absolute deadline.
 //!
-//! Every read already treats an idle session as expired. But this node may not know of a later use
-//! that keeps the session alive elsewhere, so the sweep only names it. Replication then asks all
-//! its replicas for its last use. If all of them have answered, and the latest use is further back
-//! than the idle time-out and the possible difference of clocks, the session lapses: one write,
-//! like any other, drops its content and keeps its deadlines and the time of the last use.
+//! Every read already treats an idle session as expired. However, another replica may know of a later touch
+//! that keeps the session alive, so the sweep only reports the session's key. Replication then requests the
+//! session's metadata from all replicas. The session lapses if all of them respond, and the latest touch is
+//! older than the idle timeout plus the maximum clock offset. A lapse is an ordinary write that drops the
+//! content, and keeps the deadlines and the time of the last touch.
 //!
-//! No later use is lost by that. A replica accepts a use only while the session is live by the
-//! replica's own clock and by the uses and the idle time-out that it knows. When it answered, its
-//! clock was past all of these deadlines. So it refuses every use that it had not accepted by then.
+//! A lapse cannot lose a later touch. A replica accepts a touch only while the session is live according to
+//! its own clock and its own copy of the session. When the replica responded, its clock was already past that
+//! copy's idle deadline, so it rejects every later touch.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -26,20 +26,21 @@ use crate::engine::shared::Shared;
 use crate::engine::write::ExecuteOptions;
 
 impl Engine {
-    /// Follows the keys of sessions that seem to have been idle for too long.
+    /// Subscribes to the keys of sessions that have exceeded their idle timeout according to this replica.
     #[must_use]
     pub fn idle_keys(&self) -> KeyFeed {
         KeyFeed::new(Arc::clone(&self.shared.idle_keys))
     }
 
-    /// The head of a record: its state without the content, encoded. Partial records have one too.
-    /// If the idle time-out was made longer after the session's creation, and the session is not
-    /// yet idle by the longer one, the head is marked as partial: nodes of the first release know
-    /// only the time-out from the creation, and end no session of which they are given a partial
-    /// head.
+    /// Returns a session's encoded metadata, which is its state without the content. This also works for a
+    /// partial record.
+    ///
+    /// The metadata is marked as incomplete if the idle timeout was extended after creation and has not run
+    /// out yet. Nodes on the first release know only the original timeout, and the mark stops them from
+    /// ending the session too early.
     ///
     /// # Errors
-    /// As [`Engine::read`].
+    /// Returns the same errors as [`Engine::read`].
     pub async fn head(&self, key: Key) -> Result<Option<Bytes>, EngineError> {
         let Some(record) = self.read(key).await? else { return Ok(None) };
         let mut head = self.shared.head(&record.state)?;
@@ -49,20 +50,20 @@ impl Engine {
         Ok(Some(head.encode()))
     }
 
-    /// Ends a session if it has been idle for too long, by this node's record and by the heads that
-    /// all other replicas hold. Returns whether it has ended.
+    /// Ends a session if both the local record and `heads` show that it has exceeded its idle timeout.
+    /// `heads` must contain the session's encoded metadata from every other replica. Returns whether this
+    /// call ended the session.
     ///
     /// # Errors
-    /// As [`Engine::execute`];
-    /// [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) for a malformed
-    /// head.
+    /// Returns [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if any metadata is
+    /// malformed, and otherwise the same errors as [`Engine::execute`].
     pub async fn lapse(&self, key: Key, heads: &[Bytes]) -> Result<bool, EngineError> {
         let shared = &self.shared;
         let Some(record) = self.read(key).await? else { return Ok(false) };
         let mut merged = shared.head(&record.state)?;
-        // Each head must show by itself that the session is idle, not only all of them merged. A
-        // partial record may lack a later use. And a replica whose own head shows a live session
-        // may still accept a use, even if the merged head shows an idle one.
+        // Each replica's metadata must show on its own that the session is idle. A partial record may be
+        // missing a later touch. Also, a replica whose copy is still live may accept a touch, even if the
+        // merged metadata looks idle.
         let is_certain = |head: &Session| head.complete && shared.idle_since_ms(head).is_some();
         let mut is_over = is_certain(&merged);
         for head in heads {
@@ -84,7 +85,8 @@ impl Shared {
         Ok(SessionView::open(state, &self.decode).map_err(corrupt)?.head())
     }
 
-    /// The time of a session's last use, if the session is past its idle deadline on every node.
+    /// Returns the time of the session's last touch if its idle deadline has passed on every node. Returns
+    /// `None` if the session is live or has already ended, or if the clock is unverified.
     fn idle_since_ms(&self, session: &Session) -> Option<u64> {
         let now_ms = self.removal_wall_ms()?;
         let body = session.body().filter(|_| !session.has_ended())?;

@@ -1,5 +1,5 @@
-//! What goes away: sessions that have expired or been idle for too long, and partitions that other
-//! nodes have taken over.
+//! Deletes data that is no longer needed: expired and idle sessions, retired origins, and partitions that
+//! have moved to other nodes.
 
 mod deadline;
 mod idle;

@@ -1,28 +1,26 @@
-//! Releases partitions that other nodes have taken over: removes their records, their log entries
-//! and their metadata from this node's memory and disk.
+//! Releases partitions that have moved to other nodes, by deleting their records, log entries and metadata
+//! from memory and disk.
 //!
-//! Replication decides when ([`crate::replication::core`]): once every replica has said that it
-//! holds everything that this node holds, and a comparison record by record has confirmed it. A
-//! later layout may give a partition back at any moment, even before the disk is cleared. Nothing
-//! is lost then:
+//! Replication ([`crate::replication::core`]) releases a partition once every replica has reported that it
+//! has all of this node's writes, and a record-by-record comparison has confirmed that. A later layout may
+//! assign the partition to this node again at any time, even before the deletion finishes. That is safe for
+//! these reasons:
 //!
-//! - **Version vectors.** In memory the vector and the records are dropped together, under the
-//!   partition's lock. On disk a marker replaces the vector before the first record is removed, and
-//!   batches survive a crash in order: none without all those before it. So the vector never names
-//!   a write that is not there. A node that gets the partition back begins like a new replica: it
-//!   serves nothing until it holds what a majority holds.
-//! - **Dots.** The last number that this node has given to a write since its start stays in memory,
-//!   so no number is given twice. The writes themselves come back from peers, like those of any
-//!   other node. After a restart this node writes under another origin.
-//! - **Causal tokens.** A token that this node gave names only writes that all replicas hold, so
-//!   any of them can serve it. If the partition comes back, the token waits here until its entries
-//!   have arrived.
-//! - **The log.** A start replays it. While the marker is on disk, a start ignores the partition's
-//!   entries in blocks from before the release. The marker is removed only after these entries have
-//!   been removed from their blocks.
-//! - **Entries and states that arrive meanwhile** are not taken until the disk is cleared.
-//!   Otherwise an old record on disk could pass for a new one that was evicted from memory. Gossip
-//!   brings them again.
+//! - **Version vectors.** In memory, the vector and the records are dropped together under the partition's
+//!   lock. On disk, a release marker replaces the vector before the first record is deleted, and a batch
+//!   survives a crash only if all earlier batches do. So the vector never includes a write that is missing. A
+//!   node that gets the partition back starts like a new replica, and serves nothing until it has caught up
+//!   with a majority.
+//! - **Dots.** The last sequence number that this node assigned since startup stays in memory, so no number
+//!   is reused. The node's own writes come back from peers like any other writes. After a restart, the node
+//!   writes under a new origin.
+//! - **Causal tokens.** A token from this node covers only writes that all replicas have, so any replica can
+//!   serve it. If the partition comes back, a request with that token waits here until the entries arrive.
+//! - **The log.** The log is replayed at startup. While the marker is on disk, replay skips the partition's
+//!   entries in blocks that predate the release. The marker is deleted only after those entries are deleted
+//!   from their blocks.
+//! - **Incoming entries and states** are not accepted until the deletion finishes. Otherwise, an old record
+//!   on disk could be mistaken for a new one that was evicted from memory. Gossip delivers them again later.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -40,34 +38,35 @@ use crate::engine::shared::{Cell, Shared};
 use crate::store::keys::{PartitionKey, RecordKey, StoreKey};
 use crate::store::{Batch, StoreError, Tree};
 
-/// Records removed in one batch.
+/// The maximum number of records that one batch deletes.
 const PAGE_ITEMS: usize = 256;
 
-/// The pause between two batches, which leaves the disk time for other work.
+/// The pause between two deletion batches, which leaves the disk time for other work.
 const PAUSE: Duration = Duration::from_millis(5);
 
 impl Engine {
-    /// Whether this node holds anything of a partition.
+    /// Returns whether this node stores any data for `partition`. A released partition counts as empty.
     #[must_use]
     pub fn is_kept(&self, partition: Partition) -> bool {
         self.shared.cell(partition).is_some_and(|cell| cell.state.lock().is_kept())
     }
 
-    /// The approximate size of a partition's records, in bytes; none if too few are in memory to
-    /// estimate it.
+    /// Estimates the total size of a partition's records in bytes. Returns `None` if too few records are
+    /// cached for an estimate.
     #[must_use]
     pub fn record_bytes(&self, partition: Partition) -> Option<u64> {
         self.shared.cell(partition)?.state.lock().record_bytes()
     }
 
-    /// Drops partitions from memory at once, and clears the disk of them in the background.
+    /// Drops the given partitions from memory immediately, and deletes their data from disk in the
+    /// background.
     pub fn release(&self, partitions: Vec<Partition>) {
         let shared = &self.shared;
         for partition in &partitions {
             let Some(cell) = shared.cell(*partition) else { continue };
             shared.with(cell, |state| {
-                // Entries of the partition are logged under the same lock, so all of them are in
-                // blocks before this number.
+                // The partition's entries are appended under this same lock, so they are all in blocks before
+                // `before_block`.
                 let before_block = shared.log.cut();
                 state.release(shared.origin(), before_block, shared.idempotency_window());
             });
@@ -84,8 +83,8 @@ impl Engine {
     }
 }
 
-/// Clears the disk of released partitions. What is left after a failure is cleared after the next
-/// start.
+/// Deletes the data of released partitions from disk and logs the result. After a failure, the deletion
+/// resumes at the next startup.
 pub(in crate::engine) async fn clear(shared: Arc<Shared>, partitions: Vec<Partition>) {
     match shared.clear(&partitions).await {
         Ok(()) => {
@@ -105,7 +104,7 @@ impl Shared {
         Window::new(self.config.idempotency_items_max, self.config.idempotency_window_ms)
     }
 
-    /// The released partitions that are not yet cleared from the disk.
+    /// Returns the released partitions that still have data on disk.
     pub(in crate::engine) fn uncleared(&self) -> Vec<Partition> {
         let cells = (0..).map(Partition).zip(&self.cells);
         let is_left = |(_, cell): &(Partition, &Cell)| cell.state.lock().leftovers().is_some();
@@ -122,12 +121,15 @@ impl Shared {
             before_block.insert(*partition, leftovers.before_block);
             blocks.extend(&leftovers.blocks);
         }
+        // Write the markers first. After a crash, the node must not load a version vector whose records are
+        // partly deleted.
         self.write_markers(&before_block).await?;
         for partition in before_block.keys() {
             while self.remove_some_records(*partition).await? {
                 tokio::time::sleep(PAUSE).await;
             }
         }
+        // The blocks are rewritten in the store, so wait until the log writer has put them there.
         if let Some(last) = blocks.last() {
             self.log.written(*last).await?;
         }
@@ -136,13 +138,13 @@ impl Shared {
             self.remove_entries(number, Arc::clone(&before_block)).await?;
             tokio::time::sleep(PAUSE).await;
         }
-        // The markers lie apart from the log. If a power loss kept only their removal, the next start would replay
-        // the entries.
+        // The markers and the log are stored separately, so sync the log first. If only the markers' deletion
+        // survived a power loss, the next startup would replay the entries.
         self.on_disk(|shared| shared.store.sync_log()).await?;
         self.remove_markers(&before_block).await
     }
 
-    /// Replaces the metadata of the partitions on disk by markers.
+    /// Replaces each partition's metadata on disk with a release marker.
     async fn write_markers(
         self: &Arc<Self>,
         before_block: &BTreeMap<Partition, u64>,
@@ -151,13 +153,12 @@ impl Shared {
         for (partition, before_block) in before_block {
             batch.put(Tree::Partitions, PartitionKey(*partition).encode(), metadata::released(*before_block));
         }
-        // A checkpoint that is under way would overwrite the markers. Later ones leave these
-        // partitions out.
+        // A checkpoint in progress would overwrite the markers. Later checkpoints skip these partitions.
         let _no_checkpoint = self.checkpoint_gate.lock().await;
         self.on_disk(move |shared| shared.store.apply(batch)).await
     }
 
-    /// False once there is no record left.
+    /// Deletes one batch of the partition's records from the store. Returns `false` if no records were left.
     async fn remove_some_records(self: &Arc<Self>, partition: Partition) -> Result<bool, EngineError> {
         let remove = move |shared: &Self| -> Result<bool, StoreError> {
             let range = RecordKey::range(partition, None);
@@ -166,6 +167,8 @@ impl Shared {
             let mut batch = Batch::default();
             for (place, state) in &found {
                 batch.remove(Tree::Records, place.clone());
+                // Only a large record can have a delta. An unreadable record has an unknown size, so it may
+                // have one too.
                 if state.as_ref().is_none_or(|state| state.len() >= shared.config.base_bytes_min) {
                     batch.remove(Tree::Deltas, place.clone());
                 }
@@ -178,20 +181,20 @@ impl Shared {
         self.on_disk(remove).await
     }
 
-    /// Removes the partitions' entries from a log block.
+    /// Rewrites log block `number` without the obsolete entries of the released partitions.
     async fn remove_entries(
         self: &Arc<Self>,
         number: u64,
         before_block: Arc<BTreeMap<Partition, u64>>,
     ) -> Result<(), EngineError> {
-        // Checkpoints drop old blocks, which must not happen while one is rewritten.
+        // Checkpoints delete old blocks, which must not happen while a block is being rewritten.
         let _no_checkpoint = self.checkpoint_gate.lock().await;
         self.on_disk(move |shared| {
             let count = shared.config.partition_count;
             let is_left =
                 |key: &Key| before_block.get(&key.partition(count)).is_some_and(|before| number < *before);
             match shared.log.thin_out(&*shared.store, number, |entry| !is_left(&entry.key)) {
-                // The next start drops a corrupt block as a whole.
+                // The next startup discards a corrupt block entirely, so its entries cannot be replayed.
                 Err(StoreError::Corrupt { .. }) => Ok(()),
                 done => done,
             }

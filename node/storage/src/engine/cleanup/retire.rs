@@ -1,11 +1,12 @@
-//! Retires the origins that all replicas have agreed on (`replication/core/retire`).
+//! Removes origins from version vectors once all replicas have agreed to retire them (see
+//! `replication/core/retire`).
 
 use sojourn_model::session::{Partition, Retired, VersionVector};
 
 use crate::engine::Engine;
 
 impl Engine {
-    /// The retired origins of a partition.
+    /// Returns the origins that have been removed from a partition's version vector.
     #[must_use]
     pub fn retired(&self, partition: Partition) -> Retired {
         self.shared
@@ -14,12 +15,14 @@ impl Engine {
             .unwrap_or_default()
     }
 
-    /// Removes origins from a partition's version vector. Its records must contain all their writes.
+    /// Removes the origins in `floors` from a partition's version vector. The partition's records must
+    /// already contain all writes of those origins.
     pub fn retire(&self, partition: Partition, mut floors: Retired) {
         let shared = &self.shared;
         let Some(cell) = shared.cell(partition) else { return };
-        // After a start from an old snapshot this node may have an incarnation that others have retired. It numbers its
-        // writes by the vector, so forgetting that origin would issue the same dots again.
+        // A node that started from an old snapshot may be using an incarnation that its peers have retired.
+        // Its sequence numbers come from the version vector, so retiring its current origin would make it
+        // reuse dots.
         let own = shared.origin();
         if floors.contains(own) {
             floors.remove(own.replica);
@@ -38,10 +41,12 @@ impl Engine {
         }
     }
 
-    /// The vector that replicas must reach to have the writes that a receipt names, even if their origin is retired.
+    /// Returns the version vector that a replica must reach to have the writes in a receipt, taking retired
+    /// origins into account.
     ///
-    /// A write that was lost with its node must never count as applied. For a session the caller sees that in the record.
-    /// A global logout does not name its record, so there an origin stays in the vector unless the write is known.
+    /// A write that was lost with its node must never count as applied. For a session, the caller detects
+    /// such a loss from the record. A global logout's receipt does not identify its record. So in the global
+    /// partition, a retired origin stays in the vector unless the write is known to have been received.
     #[must_use]
     pub fn receipt_vector(&self, partition: Partition, mut vector: VersionVector) -> VersionVector {
         if let Some(cell) = self.shared.cell(partition) {

@@ -1,32 +1,35 @@
-//! PURE. Which partition is swept when.
+//! Schedules the sweep of each partition. This module is pure: it uses no clock, randomness or I/O.
 
 use std::time::Duration;
 
-/// Gives each partition a turn by the wall clock. So all replicas of a partition remove the same
-/// records at the same time, except for the difference of their clocks. If each node chose its own
-/// time, replicas would differ for minutes, and repair would transfer whole partitions in vain.
+/// A round-robin schedule that gives each partition a sweep slot based on the wall clock.
+///
+/// All replicas of a partition therefore delete the same records at the same time, apart from clock skew. If
+/// each node chose its own time, replicas would differ for minutes, and anti-entropy would transfer whole
+/// partitions unnecessarily.
 #[derive(Debug)]
 pub(in crate::engine) struct SweepSchedule {
     turn_ms: u64,
     partitions: u64,
-    /// The number of the last turn that was taken, counted from the Unix epoch.
+    /// The number of the last slot that was returned, counted from the Unix epoch.
     taken: u64,
 }
 
 impl SweepSchedule {
-    /// Each partition has one turn in every `round_ms`.
+    /// Creates a schedule that sweeps each partition once every `round_ms` milliseconds.
     pub(in crate::engine) fn new(round_ms: u64, partitions: usize) -> Self {
         let partitions = (partitions as u64).max(1);
-        // `next` lowers this to the turn that has begun: the first turn taken is the one after it.
+        // `next_due_sweep` clamps `last_slot` to the current slot, so the first sweep runs in the following
+        // slot.
         Self { turn_ms: (round_ms / partitions).max(1), partitions, taken: u64::MAX }
     }
 
-    /// The partition whose turn it is, and when that turn began by the clock; or how long it is
-    /// until the next one.
+    /// Returns the next partition that is due for a sweep, and the wall clock time at which its slot began.
+    /// If no sweep is due, returns the time until the next slot as the error.
     pub(in crate::engine) fn next(&mut self, now_ms: u64) -> Result<(u64, u64), Duration> {
         let begun = now_ms / self.turn_ms;
-        // Missed turns are taken later, but at most one for each partition. If the clock was ahead
-        // and has been corrected, turns continue from the corrected time.
+        // Catch up on missed slots, but at most one per partition. If the clock was ahead and has been
+        // corrected, continue from the corrected time.
         self.taken = self.taken.clamp(begun.saturating_sub(self.partitions), begun);
         if self.taken == begun {
             return Err(Duration::from_millis(self.turn_ms - now_ms % self.turn_ms));

@@ -1,5 +1,5 @@
-//! Removes records that no node can still serve, and finds sessions that seem to be idle (see
-//! `idle`).
+//! Scans partitions to delete records that have expired on every node, and to find idle sessions for the
+//! `idle` module.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,22 +13,24 @@ use crate::engine::partition::{Lookup, PartitionState};
 use crate::engine::population::{Counts, Tally, add};
 use crate::engine::shared::{Cell, Shared};
 
-/// What the sweep does with a record.
+/// The action that the sweep takes for a record.
 enum Verdict {
     Keep,
-    /// The session is past its idle deadline, unless another node knows of a later use.
+    /// The session has passed its idle deadline here, so ask whether another replica knows of a later touch.
     Idle,
-    /// The session is past its retention on every node.
+    /// Delete the record, because its retention period has ended on every node.
     Remove,
 }
 
-/// Records that are read at once.
+/// The number of records that the sweep reads per page.
 const PAGE_ITEMS: usize = 256;
 
 impl Shared {
-    /// Looks at every record of a partition once. Deadlines are compared with `began_ms`, the time
-    /// at which all replicas of the partition begin this sweep, so that all of them remove the same
-    /// records.
+    /// Scans a partition once, deleting expired records and reporting idle sessions. Also recounts the
+    /// namespace usage and rebuilds the stored key filter.
+    ///
+    /// Deadlines are compared with `began_ms`, the scheduled start of this sweep. That time is the same on
+    /// all replicas, so they all delete the same records.
     pub(in crate::engine) async fn sweep(
         self: &Arc<Self>,
         partition: Partition,
@@ -60,7 +62,8 @@ impl Shared {
             }
         }
         self.with(cell, PartitionState::end_key_count);
-        // The global partition has principals and policies.
+        // Skip the last partition. It is the global partition, which stores principals and policies instead
+        // of sessions.
         if usize::from(partition.0) + 1 < self.cells.len() {
             self.population.lock().counted(partition, live);
         }
@@ -83,7 +86,7 @@ impl Shared {
         SessionView::open(state, &self.decode).is_ok_and(|view| !view.has_ended())
     }
 
-    /// When a session expired; none if it was revoked.
+    /// Returns the session's expiry time in milliseconds since the Unix epoch, or `None` if it was revoked.
     fn expired_ms(&self, state: &Bytes) -> Option<u64> {
         let view = SessionView::open(state, &self.decode).ok()?;
         view.revocation().is_none().then(|| view.expires_at_ms())
@@ -94,7 +97,8 @@ impl Shared {
             .is_ok_and(|view| matches!(self.judge(&view, now_ms), Verdict::Remove))
     }
 
-    /// Removes a record, unless a later use of an open-ended session has arrived since the sweep looked at it.
+    /// Deletes an expired record. Checks the deadline again under the lock, because a touch of an open-ended
+    /// session may have arrived since the scan.
     async fn remove(self: &Arc<Self>, cell: &Cell, key: Key, now_ms: u64) -> Result<(), EngineError> {
         self.wait_for_room().await?;
         let mut loaded = None;
@@ -108,8 +112,8 @@ impl Shared {
                     let expired_sessions = &self.counters.expired_sessions;
                     expired_sessions.fetch_add(u64::from(self.is_unended(&held)), Ordering::Relaxed);
                     if let Some(expired_ms) = self.expired_ms(&held) {
-                        // A session that was ended for being idle has lost its content already: the
-                        // state from before that end says more.
+                        // A lapsed session has already lost its content, so prefer the cached state from
+                        // before the lapse.
                         let before = self.ended_cache.get(&key).unwrap_or(held);
                         self.ended_cache.remember(key, before, Some(expired_ms));
                     }

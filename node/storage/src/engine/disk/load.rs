@@ -1,7 +1,7 @@
-//! Reads records from the store and checks them.
+//! Loads records from the store and validates them.
 //!
-//! To hand a read to another thread costs more than most reads. So a thread that reads goes on with those that have come
-//! meanwhile.
+//! Handing a read to another thread costs more than most reads do. A reader thread therefore keeps serving
+//! queued reads until the queue is empty.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use crate::engine::shared::Shared;
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{StoreError, Tree};
 
-/// Threads that read records at the same time.
+/// The maximum number of threads that read records concurrently.
 const READERS_MAX: usize = 8;
 
-/// So many reads wait for each thread at work before another one begins.
+/// Another reader thread is started when more than this many reads are queued per running thread.
 const READS_A_READER: usize = 8;
 
-/// Reads that wait for a thread.
+/// The record reads that are waiting for a reader thread.
 #[derive(Default)]
 pub(in crate::engine) struct Reads {
     waiting: VecDeque<(Key, oneshot::Sender<Result<Stored, StoreError>>)>,
@@ -32,7 +32,7 @@ pub(in crate::engine) struct Reads {
 }
 
 impl Reads {
-    /// Adds a read. True if another thread is to begin.
+    /// Queues a read. Returns true if the caller must start another reader thread.
     fn add(&mut self, key: Key, answer: oneshot::Sender<Result<Stored, StoreError>>) -> bool {
         self.waiting.push_back((key, answer));
         let is_another_wanted =
@@ -43,7 +43,8 @@ impl Reads {
 }
 
 impl Shared {
-    /// Reads a record that is not in memory; `evictions` as `PartitionState::look_up` gave it.
+    /// Loads a record that is not in memory. `evictions` is the eviction count that `PartitionState::look_up`
+    /// returned for the cache miss.
     pub(in crate::engine) async fn load(
         self: &Arc<Self>,
         key: Key,
@@ -59,29 +60,31 @@ impl Shared {
         Ok(Loaded { key, stored: stored?, evictions })
     }
 
-    /// Reads until nothing waits. Waits for the disk.
+    /// Serves queued reads until the queue is empty. Blocks on disk I/O.
     fn read_waiting(&self) {
         loop {
             let (key, answer) = {
                 let mut reads = self.reads.lock();
                 let Some(next) = reads.waiting.pop_front() else {
+                    // Decrement under the same lock that found the queue empty. Otherwise, a new read could
+                    // rely on a thread that is about to exit.
                     reads.readers -= 1;
                     return;
                 };
                 next
             };
-            // Who asked may have gone.
+            // The requester may have been canceled.
             let _ = answer.send(self.used_disk(self.stored_record(key)));
         }
     }
 
-    /// Reads and checks a record. Waits for the disk.
+    /// Reads a record from the store and validates it. Blocks on disk I/O.
     pub(in crate::engine) fn stored_record(&self, key: Key) -> Result<Stored, StoreError> {
         let found = self.store.get(Tree::Records, &self.place(key).encode());
         self.intact(key, found.transpose().map(|state| self.with_delta(key, state?.into())))
     }
 
-    /// The rest of a record that a scan has found in the store. Waits for the disk.
+    /// Validates a record that a scan returned, and merges its delta if it has one. Blocks on disk I/O.
     pub(in crate::engine) fn scanned_record(&self, key: Key, state: Bytes) -> Result<Stored, StoreError> {
         self.intact(key, Some(self.with_delta(key, state)))
     }
@@ -90,7 +93,7 @@ impl Shared {
         RecordKey { partition: key.partition(self.config.partition_count), key }
     }
 
-    /// Reports a record that is corrupt.
+    /// Converts the result of a store read into a `StoredRecord`, and reports the record if it is corrupt.
     fn intact(
         &self,
         key: Key,
@@ -104,11 +107,11 @@ impl Shared {
         }
     }
 
-    /// Checks a record of the store, and merges into a large one what has changed since the store took it whole. Waits for
-    /// the disk.
+    /// Validates a stored record and, if it is large, merges its delta into it. Blocks on disk I/O.
     ///
-    /// A checkpoint may come between the two reads. What this gives is outdated then, like any record that was read
-    /// before a checkpoint wrote it, and whoever asked finds that it was evicted since.
+    /// A checkpoint may run between reading the record and reading its delta, which makes the result stale.
+    /// That race is harmless: as for any read that precedes a checkpoint, the caller sees that the record was
+    /// evicted since, and discards the result.
     fn with_delta(&self, key: Key, state: Bytes) -> Result<(Bytes, Option<Base>), StoreError> {
         let mut session = Session::decode(&state, &self.decode).map_err(malformed)?;
         if state.len() < self.config.base_bytes_min {
@@ -137,13 +140,14 @@ impl Shared {
         Stored::Corrupt
     }
 
-    /// Decodes a record that memory holds.
+    /// Decodes a cached record.
     pub(in crate::engine) fn decode(&self, state: &Bytes) -> Result<Session, EngineError> {
         Session::decode(state, &self.decode).map_err(corrupt)
     }
 }
 
-/// A record cannot be decoded although it was checked when it came into memory.
+/// Creates the error for a cached record that cannot be decoded, although it was validated when it entered
+/// memory.
 pub(in crate::engine) fn corrupt(error: DecodeError) -> EngineError {
     EngineError::Store(malformed(error))
 }

@@ -1,10 +1,12 @@
-//! Work on the store, off the async threads, and what to do about records that are damaged there.
+//! Runs store operations on blocking threads, and handles corrupt records.
 //!
-//! Every record is checked when it is read from the store. So memory holds only intact records, and
-//! no peer is blamed for damage on this node's disk. A corrupt record is quarantined: it is
-//! removed, and its key is noted as partial. It is neither served nor created again until a peer's
-//! full state has replaced it, or until the session is known to be over: a peer says so, or a peer
-//! that has received everything that was lost holds no such record any more.
+//! Every record is validated when it is read from the store. Memory therefore contains only intact records,
+//! and local corruption is never attributed to a peer.
+//!
+//! A corrupt record is quarantined: it is removed, and its key is marked as partial. The session is neither
+//! served nor created again until a peer's full state replaces it, or until it is known to have ended. A
+//! session has ended if a peer reports so, or if a peer that received all the lost writes no longer has the
+//! record.
 
 pub(super) mod load;
 mod recount;
@@ -18,7 +20,7 @@ use crate::store::StoreError;
 pub(super) use load::corrupt;
 
 impl Shared {
-    /// Runs work that waits for the disk, on a thread that may block.
+    /// Runs `work` on a thread that is allowed to block on disk I/O.
     pub(in crate::engine) async fn blocking<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> T + Send + 'static,
@@ -28,9 +30,10 @@ impl Shared {
         worked.ok_or_else(|| EngineError::not_ready("the storage engine has stopped"))
     }
 
-    /// As [`Self::blocking`], for work that uses the store. After any failure, even of a read,
-    /// nothing more is written to this disk: nobody knows what it has kept. Corrupt values are no
-    /// such failure.
+    /// Runs a store operation with [`Self::run_blocking`], and stops all further writes if the disk fails.
+    ///
+    /// After any failure, even of a read, the disk's contents are unknown. A corrupt value does not count as
+    /// a disk failure.
     pub(in crate::engine) async fn on_disk<T: Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Self) -> Result<T, StoreError> + Send + 'static,
@@ -38,8 +41,10 @@ impl Shared {
         Ok(self.blocking(|shared| shared.used_disk(work(shared))).await??)
     }
 
-    /// Takes note of a failure. To be called where the disk was used, not where its answer is waited for: a caller
-    /// that has gone would take the news along.
+    /// Marks the log as failed if `result` is a disk failure, and returns `result` unchanged.
+    ///
+    /// Call this on the thread that accessed the disk. The task that awaits the result may be canceled, and
+    /// the failure would then go unnoticed.
     fn used_disk<T>(&self, worked: Result<T, StoreError>) -> Result<T, StoreError> {
         if let Err(error) = &worked
             && error.is_of_disk()

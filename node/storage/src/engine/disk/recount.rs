@@ -1,5 +1,5 @@
-//! Computes the digests of partitions again that have lost a record: the digest still contains the
-//! hash of the lost state, and nobody knows it any more to subtract it.
+//! Rebuilds the digests of partitions that have lost a record. The old digest still includes the lost
+//! record's hash, which cannot be subtracted without the lost state.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use sojourn_model::session::Partition;
 use crate::engine::error::EngineError;
 use crate::engine::shared::{Cell, Shared};
 
-/// Records that are read at once.
+/// The number of records to read per scan.
 const PAGE_ITEMS: usize = 256;
 
 impl Shared {
@@ -31,8 +31,8 @@ impl Shared {
                 Some(recount) => recount.upto(),
                 None => return Ok(()),
             };
-            // Counted under the same lock under which the page was put together. Otherwise a change
-            // in between would be counted twice.
+            // Hash the page while holding the lock under which it was assembled. Otherwise, a concurrent
+            // change would be counted incorrectly.
             self.page(partition, after, PAGE_ITEMS, |state, records, end| {
                 state.recounted(after, records, *end);
             })

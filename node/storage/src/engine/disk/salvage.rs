@@ -1,15 +1,15 @@
-//! Scans that continue past corrupt values.
+//! Store scans that continue past corrupt values.
 //!
-//! A store fails a scan that meets a corrupt value, and does not say under which key it is. The key
-//! is then found by bisection, one byte after the other.
+//! A store fails a scan that reaches a corrupt value, and does not report that value's key. This module finds
+//! the key by binary search, one byte at a time.
 
 use crate::store::{Store, StoreError, Tree};
 
-/// A key with its value; without one if that is corrupt.
+/// A key and its value. The value is `None` if it is corrupt.
 pub(in crate::engine) type Salvaged = (Vec<u8>, Option<Vec<u8>>);
 
-/// The values from `from` up to but not including `to`: at most `items_max` intact ones, and the
-/// corrupt ones before the last of them. All keys must have `key_bytes` bytes.
+/// Scans the keys in `from..to`, and returns up to `items_max` intact entries along with any corrupt entries
+/// that precede them. All keys must be `key_bytes` long.
 pub(in crate::engine) fn scan(
     store: &dyn Store,
     tree: Tree,
@@ -21,6 +21,7 @@ pub(in crate::engine) fn scan(
         Err(StoreError::Corrupt { .. }) => {}
         entries => return Ok(entries?.into_iter().map(|(key, value)| (key, Some(value))).collect()),
     }
+    // The range contains a corrupt value. Read one entry at a time to isolate it.
     let mut found = Vec::new();
     let mut from = from.to_vec();
     let mut intact = 0;
@@ -40,13 +41,15 @@ pub(in crate::engine) fn scan(
     Ok(found)
 }
 
-/// The first key at or after `from`. Its value is corrupt, so that the store does not name it.
+/// Finds the first key at or after `from` by binary search. That key's value must be corrupt, which is why a
+/// scan cannot return the key.
 fn first_corrupt_key(
     store: &dyn Store,
     tree: Tree,
     from: &[u8],
     key_bytes: usize,
 ) -> Result<Vec<u8>, StoreError> {
+    // The bytes after `position` stay at 0xFF, so each probe covers every key that has the candidate prefix.
     let mut key = vec![u8::MAX; key_bytes];
     for position in 0..key_bytes {
         let (mut low, mut high) = (0, u8::MAX);
@@ -64,7 +67,7 @@ fn first_corrupt_key(
     Ok(key)
 }
 
-/// Whether the corrupt value that follows `from` is at or before `key`.
+/// Returns whether the corrupt value that follows `from` is stored at or before `key`.
 fn has_value_up_to(store: &dyn Store, tree: Tree, from: &[u8], key: &[u8]) -> Result<bool, StoreError> {
     let to = successor(key);
     if to.as_slice() <= from {
@@ -77,7 +80,7 @@ fn has_value_up_to(store: &dyn Store, tree: Tree, from: &[u8], key: &[u8]) -> Re
     }
 }
 
-/// The least key above another.
+/// Returns the smallest key that is greater than `key`.
 fn successor(key: &[u8]) -> Vec<u8> {
     [key, &[0]].concat()
 }

@@ -1,4 +1,4 @@
-//! The writes committed at this node, for replication to push to peers.
+//! Streams this node's committed writes to replication, which pushes them to peers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,26 +10,27 @@ use tokio::sync::Notify;
 use crate::engine::Engine;
 use crate::engine::log::LogEntry;
 
-/// The newest entries, until all readers have taken them.
+/// A size-limited buffer that keeps recent commits until all readers have consumed them.
 #[derive(Debug)]
 pub(in crate::engine) struct CommitRing {
     ring: Mutex<Ring>,
-    /// Changes only under the lock of the ring.
+    /// Whether any reader is subscribed. It changes only while `ring` is locked.
     has_readers: AtomicBool,
     grown: Notify,
-    /// There is a new entry that other replicas are to confirm.
+    /// Signals a new entry that other replicas must confirm.
     urgent: Notify,
     bytes_max: usize,
 }
 
 #[derive(Debug, Default)]
 struct Ring {
-    /// With their sizes, so that an old entry needs not be touched to be dropped.
+    /// The buffered entries with their sizes in bytes. Storing the size avoids reading an old entry just to
+    /// drop it.
     entries: VecDeque<(Arc<LogEntry>, usize)>,
     bytes: usize,
-    /// The number of the first entry in the ring, counted from the start.
+    /// The position of the oldest buffered entry, counted from the first entry ever pushed.
     first: u64,
-    /// For each reader the number of the entry that it takes next.
+    /// The position of each reader's next entry, by reader ID.
     readers: BTreeMap<u64, u64>,
 }
 
@@ -58,16 +59,17 @@ impl CommitRing {
         }
     }
 
-    /// `entry` is called only if somebody follows the commits.
+    /// Appends an entry and wakes any waiting readers. Calls `entry` only if a reader is subscribed.
     pub(in crate::engine) fn push(&self, entry: impl FnOnce() -> LogEntry) {
-        // Safe without the lock: a feed gives only the writes that are committed after it was made.
+        // This check needs no lock, because a feed only promises the writes that are committed after its
+        // creation.
         if !self.has_readers.load(Ordering::Acquire) {
             return;
         }
         let entry = Arc::new(entry());
         let (bytes, is_urgent) = (entry.bytes(), entry.ack);
         let mut ring = self.ring.lock();
-        // A reader waits only once it has taken everything.
+        // A reader waits only after it has consumed every entry, so other readers need no wakeup.
         let is_awaited = ring.readers.values().any(|next| *next == ring.end());
         ring.bytes += bytes;
         ring.entries.push_back((entry, bytes));
@@ -77,16 +79,17 @@ impl CommitRing {
             self.grown.notify_waiters();
         }
         if is_urgent {
-            // Also for a reader that only begins to wait.
+            // `notify_one` stores a permit, so it also wakes a reader that starts waiting later.
             self.urgent.notify_one();
         }
     }
 }
 
-/// Follows the writes committed at this node since the feed was made, oldest first.
+/// A subscription to the writes that this node commits, oldest first. It never includes writes from other
+/// nodes.
 ///
-/// Bounded in bytes: a reader that lags behind the ring skips entries, which gossip then delivers.
-/// Entries of other nodes never appear here.
+/// The buffer has a size limit. A reader that falls too far behind skips entries, which gossip delivers
+/// later.
 #[derive(Debug)]
 pub struct CommitFeed {
     commits: Arc<CommitRing>,
@@ -95,7 +98,7 @@ pub struct CommitFeed {
 }
 
 impl Engine {
-    /// Follows the writes committed here from now on.
+    /// Subscribes to the writes that this node commits from now on.
     #[must_use]
     pub fn commits(&self) -> CommitFeed {
         CommitFeed::new(Arc::clone(&self.shared.commits))
@@ -112,13 +115,13 @@ impl CommitFeed {
         Self { commits, reader, skipped: 0 }
     }
 
-    /// All entries since the last call; waits while there is none.
+    /// Returns all entries committed since the previous call, waiting until there is at least one.
     pub async fn next(&mut self) -> Vec<Arc<LogEntry>> {
         let commits = Arc::clone(&self.commits);
         loop {
             let grown = commits.grown.notified();
             tokio::pin!(grown);
-            // Registered before the look, so that nothing pushed in between is missed.
+            // Register before checking, so that an entry pushed in between is not missed.
             grown.as_mut().enable();
             let entries = self.take();
             if !entries.is_empty() {
@@ -128,12 +131,12 @@ impl CommitFeed {
         }
     }
 
-    /// Waits for an entry that other replicas are to confirm. Only one reader may wait for it.
+    /// Waits for a new entry that other replicas must confirm. Only one reader may call this.
     pub async fn urgent(&self) {
         self.commits.urgent.notified().await;
     }
 
-    /// How many entries this reader has missed by lagging.
+    /// Returns how many entries this reader has missed by falling behind.
     #[must_use]
     pub fn skipped(&self) -> u64 {
         self.skipped
@@ -143,6 +146,7 @@ impl CommitFeed {
         let mut ring = self.commits.ring.lock();
         let end = ring.end();
         let next = ring.readers.insert(self.reader, end).unwrap_or(end);
+        // Entries before the ring's first position were dropped before this reader consumed them.
         self.skipped += ring.first.saturating_sub(next);
         let from = usize::try_from(next.saturating_sub(ring.first)).unwrap_or(usize::MAX);
         let entries = ring.entries.iter().skip(from).map(|(entry, _)| Arc::clone(entry)).collect();

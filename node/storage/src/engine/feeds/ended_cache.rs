@@ -1,7 +1,7 @@
-//! The last state of ended sessions, for those who record how sessions ended.
+//! Caches the last state of ended sessions, so that the change feed can report their content.
 //!
-//! A revocation drops a session's content, and the sweep removes its record. This cache keeps the
-//! state from before, in memory only. When it is full, the oldest states are dropped.
+//! A revocation drops a session's content, and the sweep deletes its record. This cache keeps the preceding
+//! state, in memory only. When the cache is full, it evicts the oldest states.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,10 +11,10 @@ use sojourn_model::session::{Key, Partition};
 
 use crate::engine::Engine;
 
-/// The memory that one state takes beside its bytes.
+/// The estimated memory overhead of one cached state, in bytes.
 const ENTRY_BYTES: usize = 128;
 
-/// See the module.
+/// A size-limited cache of the states that sessions had just before they ended.
 #[derive(Debug)]
 pub(in crate::engine) struct EndedCache {
     entries: Mutex<Entries>,
@@ -24,8 +24,8 @@ pub(in crate::engine) struct EndedCache {
 #[derive(Debug, Default)]
 struct Entries {
     by_key: BTreeMap<Key, Ended>,
-    /// Keys and numbers, oldest first. If a session was remembered again, its older numbers are
-    /// still in here.
+    /// Keys with their serial numbers, oldest first. A key that was inserted again also still appears with
+    /// its earlier serial numbers.
     order: VecDeque<(Key, u64)>,
     added: u64,
     bytes: usize,
@@ -35,27 +35,27 @@ struct Entries {
 #[derive(Debug)]
 struct Ended {
     state: Bytes,
-    /// When the session expired, if its record was removed without a revocation.
+    /// The session's expiry time, if the sweep deleted its record without a revocation.
     expired_ms: Option<u64>,
     number: u64,
 }
 
 impl Engine {
-    /// How a session was just before it was revoked or removed, while that is remembered.
+    /// Returns the encoded state that a session had just before it ended, if that state is still cached.
     #[must_use]
     pub fn final_state(&self, key: &Key) -> Option<Bytes> {
         self.shared.ended_cache.get(key)
     }
 
-    /// Sessions of a partition that expired and were then removed, with the time at which they
-    /// expired in milliseconds since the Unix epoch, as far as that is remembered.
+    /// Returns the cached keys of a partition's sessions that expired and were deleted. Each key comes with
+    /// its expiry time, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn removed(&self, partition: Partition) -> Vec<(Key, u64)> {
         self.shared.ended_cache.expired(partition, self.shared.config.partition_count)
     }
 
-    /// Sessions that expired up to this time may have been removed and forgotten, in milliseconds
-    /// since the Unix epoch.
+    /// Returns the time after which `deleted_expired_sessions` is complete, in milliseconds since the Unix
+    /// epoch. Sessions that expired at or before this time may be missing from it.
     #[must_use]
     pub fn removed_unknown_ms(&self) -> u64 {
         self.shared.ended_cache.forgotten_ms()
@@ -63,14 +63,14 @@ impl Engine {
 }
 
 impl EndedCache {
-    /// A cache of about `bytes_max`. Nothing is known of sessions that expired up to
-    /// `forgotten_ms`.
+    /// Creates an empty cache of about `bytes_max` bytes. It has no information on sessions that expired at
+    /// or before `forgotten_ms`.
     pub(in crate::engine) fn new(bytes_max: usize, forgotten_ms: u64) -> Self {
         Self { entries: Mutex::new(Entries { forgotten_ms, ..Entries::default() }), bytes_max }
     }
 
-    /// Remembers the last state of a session; with `expired_ms` if its record is removed because it
-    /// has expired.
+    /// Caches a session's last state. `expired_ms` is the expiry time if the record is being deleted because
+    /// it expired.
     pub(in crate::engine) fn remember(&self, key: Key, state: Bytes, expired_ms: Option<u64>) {
         let mut entries = self.entries.lock();
         entries.added += 1;
@@ -93,28 +93,29 @@ impl EndedCache {
         });
     }
 
-    /// The state of a session before its end, if it is remembered.
+    /// Returns the state that a session had before it ended, if that state is cached.
     pub(in crate::engine) fn get(&self, key: &Key) -> Option<Bytes> {
         self.entries.lock().by_key.get(key).map(|ended| ended.state.clone())
     }
 
-    /// Removed sessions of a partition, with the time at which they expired.
+    /// Returns the keys and expiry times of the partition's cached sessions that were deleted after expiring.
     fn expired(&self, partition: Partition, partition_count: u32) -> Vec<(Key, u64)> {
         let entries = self.entries.lock();
         let ended = entries.by_key.iter().filter(|(key, _)| key.partition(partition_count) == partition);
         ended.filter_map(|(key, ended)| Some((*key, ended.expired_ms?))).collect()
     }
 
-    /// Sessions that expired up to this time may have been removed and forgotten.
+    /// Returns the time at or before which expired sessions may be missing from the cache.
     fn forgotten_ms(&self) -> u64 {
         self.entries.lock().forgotten_ms
     }
 }
 
 impl Entries {
-    /// False if there is nothing left to forget.
+    /// Evicts the oldest insertion. Returns `false` if there is nothing left to evict.
     fn forget_oldest(&mut self) -> bool {
         let Some((key, number)) = self.order.pop_front() else { return false };
+        // A different serial number means that the key was inserted again later, so its current state stays.
         if self.by_key.get(&key).is_some_and(|ended| ended.number == number)
             && let Some(ended) = self.by_key.remove(&key)
         {

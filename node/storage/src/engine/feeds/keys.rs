@@ -1,4 +1,4 @@
-//! Keys of records about which replication must ask the other replicas.
+//! Queues the keys of partial records and idle sessions, which replication must query on the other replicas.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,8 +9,8 @@ use tokio::sync::Notify;
 
 use crate::engine::Engine;
 
-/// Keys kept for the reader. Older ones are dropped and found again: partial records by
-/// [`Engine::partials`], idle sessions by the next sweep.
+/// The capacity of a key queue. Dropped keys are found again later: partial records by
+/// [`Engine::list_partial_keys`], and idle sessions by the next sweep.
 const KEYS_MAX: usize = 16_384;
 
 /// A queue that drops its oldest keys when it is full.
@@ -32,20 +32,22 @@ impl KeyQueue {
     }
 }
 
-/// Follows keys of records to ask about. Each key goes to one reader only.
+/// A subscription to the keys of records that must be queried on other replicas. Each key is delivered to
+/// only one reader.
 #[derive(Debug)]
 pub struct KeyFeed {
     queue: Arc<KeyQueue>,
 }
 
 impl Engine {
-    /// Follows the keys of records that become partial from now on.
+    /// Subscribes to the keys of records that become partial, so that their full states can be fetched from
+    /// peers.
     #[must_use]
     pub fn partial_keys(&self) -> KeyFeed {
         KeyFeed::new(Arc::clone(&self.shared.partial_keys))
     }
 
-    /// The records of a partition that are partial now, at most `items_max`.
+    /// Returns the keys of up to `items_max` records in `partition` that are currently partial.
     #[must_use]
     pub fn partials(&self, partition: Partition, items_max: usize) -> Vec<Key> {
         self.shared.cell(partition).map_or_else(Vec::new, |cell| {
@@ -59,13 +61,15 @@ impl KeyFeed {
         Self { queue }
     }
 
-    /// All keys since the last call, maybe with repetitions; waits while there is none.
+    /// Returns all keys queued since the previous call, waiting until there is at least one. A key may appear
+    /// more than once.
     pub async fn next(&mut self) -> Vec<Key> {
         loop {
             let keys: Vec<Key> = self.queue.keys.lock().drain(..).collect();
             if !keys.is_empty() {
                 return keys;
             }
+            // `notify_one` stores a permit, so a key that was pushed after the drain is not missed.
             self.queue.grown.notified().await;
         }
     }

@@ -1,8 +1,8 @@
-//! Follows the log: every entry that enters the engine, from whatever node.
+//! Lets readers tail the replication log, which contains the entries of all origins in arrival order.
 //!
-//! The log has the order in which entries arrived. A reader follows its newest blocks in memory by
-//! place, and reads older entries by version vector. The engine keeps no state for a reader: if a
-//! reader is so slow that its place is no longer in memory, it continues by version vector.
+//! A reader uses a log position for the newest blocks, which are in memory, and a version vector for older
+//! entries. The engine keeps no per-reader state. A reader whose position is no longer in memory continues
+//! from its version vector.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,56 +14,61 @@ use crate::engine::Engine;
 use crate::engine::log::{EntryView, LogEntry, LogPlace, Run};
 use crate::engine::shared::Shared;
 
-/// The next part of what one partition's log holds beyond a version vector.
+/// The next batch of a partition's log entries after a reader's version vector, and the ranges that the
+/// reader must skip.
 #[derive(Debug, Default)]
 pub struct Beyond {
-    /// Entries in the order in which they arrived; those of each origin ascend.
+    /// The entries in arrival order. Within each origin, their sequence numbers ascend.
     pub entries: Vec<LogEntry>,
-    /// For an origin: no entry exists here up to this number. All of them were refused or skipped.
+    /// For each origin, the sequence number up to which the reader can skip, because those entries were all
+    /// rejected or skipped here.
     pub vacant: Vec<(Origin, u64)>,
-    /// For an origin: entries up to this number are held, but no longer in the log.
+    /// For each origin, the sequence number up to which writes were applied here but are no longer in the
+    /// log.
     pub lost: Vec<(Origin, u64)>,
-    /// The partition's retired origins, if the reader does not know them all and the log has no more of their entries.
+    /// The partition's retired origins. This is set only if some are new to the reader, and the log has no
+    /// more of their entries.
     pub retired: Option<Retired>,
 }
 
 impl Beyond {
-    /// True if there is nothing beyond the vector.
+    /// Returns whether the reader is up to date, with nothing to read or skip.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty() && self.vacant.is_empty() && self.lost.is_empty() && self.retired.is_none()
     }
 }
 
-/// What follows a version vector.
+/// The entries that come next after a reader's version vector, as located in the log index.
 #[derive(Default)]
 struct Next {
-    /// For each origin the next entries that are in one log block.
+    /// For each origin, the next run of consecutive entries within one log block.
     runs: BTreeMap<Origin, Run>,
-    /// What is known without reading the log.
+    /// The part of the result that is known without reading a log block.
     beyond: Beyond,
 }
 
 impl Engine {
-    /// The current end of the log.
+    /// Returns the position after the newest log entry.
     #[must_use]
     pub fn log_end(&self) -> LogPlace {
         self.shared.log.end()
     }
 
-    /// Entries of all partitions after a place, at most `items_max`, and the place after them.
-    /// `None`: the place is no longer in memory; read by [`Self::entries_beyond`].
+    /// Returns up to `items_max` entries of any partition that follow `place`, and the position after them.
+    /// Returns `None` if `place` is no longer in memory; use [`Self::entries_after_vector`] in that case.
     #[must_use]
     pub fn log_after(&self, place: LogPlace, items_max: usize) -> Option<(Vec<Arc<LogEntry>>, LogPlace)> {
         self.shared.log.after(place, items_max)
     }
 
-    /// Waits until the log has an entry after `place`, or [`Self::jumps`] differs from `jumps`.
+    /// Waits until the log has an entry after `place`, or until [`Self::unlogged_advance_count`] differs from
+    /// `jumps`.
     pub async fn log_grown(&self, place: LogPlace, jumps: u64) {
         loop {
             let grown = self.shared.log.grown();
             tokio::pin!(grown);
-            // Registered before the look, so that no growth in between is missed.
+            // Register before checking, so that an entry appended in between is not missed.
             grown.as_mut().enable();
             if self.shared.log.end() != place || self.jumps() != jumps {
                 return;
@@ -72,16 +77,17 @@ impl Engine {
         }
     }
 
-    /// How often since the start a version vector has advanced without a log entry: by a transfer
-    /// from a peer, or past entries that were refused or skipped.
+    /// Returns how many times a version vector has changed without a log entry since startup. Causes include
+    /// transfers from peers, and rejected or skipped entries.
     #[must_use]
     pub fn jumps(&self) -> u64 {
         self.shared.jumps.load(Ordering::Acquire)
     }
 
-    /// What the log of a partition holds after a version vector: about one block of it. An entry
-    /// that arrived before an earlier one of its origin is returned after that one. The reader is done
-    /// with the origins in `retired`.
+    /// Returns a partition's log entries that follow the version vector `after`, reading at most one block.
+    ///
+    /// Each origin's entries are returned in sequence order, even if they arrived out of order. Origins in
+    /// `retired` are skipped, because the reader has finished with them.
     pub async fn entries_beyond(
         &self,
         partition: Partition,
@@ -101,7 +107,7 @@ impl Engine {
             beyond.entries = block.entries().filter(is_next).map(EntryView::to_entry).collect();
         }
         if beyond.entries.is_empty() {
-            // The block has been dropped meanwhile, or the disk cannot read it.
+            // The block was deleted after the index was read, or the disk cannot read it.
             beyond.lost.extend(runs.into_iter().map(|(origin, run)| (origin, run.last)));
         }
         beyond
@@ -109,7 +115,7 @@ impl Engine {
 }
 
 impl Shared {
-    /// Tells followers of the log that a version vector has advanced without an entry.
+    /// Counts a version vector change that has no log entry, and wakes the log's readers.
     pub(in crate::engine) fn jumped(&self) {
         self.jumps.fetch_add(1, Ordering::AcqRel);
         self.log.tell_followers();
@@ -123,7 +129,8 @@ impl Shared {
         let mut merged = retired.clone();
         merged.merge(floors);
         if merged != *retired {
-            // The vector no longer names these origins, but the log may still have entries that the reader has not seen.
+            // The reader does not know that these origins are retired. They are no longer in the version
+            // vector, but the log may still have entries from them that the reader has not seen.
             for origin in
                 state.index.origins().filter(|origin| floors.contains(*origin) && !retired.contains(*origin))
             {
@@ -134,6 +141,7 @@ impl Shared {
                     None => {}
                 }
             }
+            // Report the retirement last, because the reader then stops asking for those origins' entries.
             if next.runs.is_empty() && next.beyond.lost.is_empty() {
                 next.beyond.retired = Some(floors.clone());
             }

@@ -1,5 +1,5 @@
-//! What the rest of the node follows: this node's commits, the log, keys of records to ask peers
-//! about, and how ended sessions were.
+//! The feeds that other modules read from the engine: local commits, log entries, keys to query peers about,
+//! and the last states of ended sessions.
 
 pub(super) mod commits;
 pub(super) mod ended_cache;

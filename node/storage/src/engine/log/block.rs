@@ -1,8 +1,12 @@
-//! PURE. Log entries and the blocks that carry them to disk.
+//! Log entries, and the blocks in which they are written to disk.
 //!
-//! A block is: version (1 byte), highest stamp, number of entries, the entries,
-//! and XXH3 (64 bits, seeded with the block's number) of all of that. An entry
-//! is: origin, seq, key (16 bytes), flags (bit 0: ack), fragment. Numbers are LEB128.
+//! A block consists of a version byte, the highest timestamp, the entry count, the entries and a checksum.
+//! The checksum is the 64-bit XXH3 hash of the preceding bytes, seeded with the block number.
+//!
+//! An entry consists of its origin, sequence number, key (16 bytes), flags (bit 0 is `ack`) and fragment.
+//! Numbers are encoded as LEB128.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use bytes::Bytes;
 use sojourn_base::telemetry::TraceParent;
@@ -15,40 +19,42 @@ use crate::engine::codec::{Malformed, put_bytes, put_number, put_origin};
 const VERSION: u8 = 1;
 const ACK: u8 = 1;
 const CHECKSUM_BYTES: usize = 8;
-/// The memory that a [`LogEntry`] takes beside its fragment.
+/// The memory that a [`LogEntry`] uses in addition to its fragment, in bytes.
 const ENTRY_BYTES: usize = 96;
 
-/// One write of one session, as it is logged and sent.
+/// One write to one session, in the form in which it is logged and replicated.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogEntry {
-    /// Who made it.
+    /// The origin that accepted the write.
     pub origin: Origin,
-    /// Its number among the origin's writes of this partition.
+    /// The write's sequence number, which is counted per origin and partition.
     pub seq: u64,
-    /// The session.
+    /// The key of the record that was written.
     pub key: Key,
-    /// The origin waits for replicas to confirm it.
+    /// Whether the origin is waiting for replicas to confirm this write.
     pub ack: bool,
-    /// The encoded fragment.
+    /// The encoded fragment, which contains only what the write changed.
     pub fragment: Bytes,
-    /// The trace of the call that made it. It travels with the entry, and stays out of the log on the disk.
+    /// The trace context of the request that made the write. It is replicated with the entry, but is not
+    /// written to disk.
     pub trace: Option<TraceParent>,
 }
 
 impl LogEntry {
-    /// Its name.
+    /// Returns the write's unique ID.
     #[must_use]
     pub fn dot(&self) -> Dot {
         Dot { origin: self.origin, seq: self.seq }
     }
 
-    /// About what it takes in memory, in bytes.
+    /// Returns the entry's approximate memory usage, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.view().bytes()
     }
 
-    /// Whether it may overtake bulk data: it is a revocation, or its writer waits for it. Global logouts always wait.
+    /// Returns whether this entry may be sent ahead of bulk data. That applies to revocations, and to writes
+    /// that wait for confirmation, which global logouts always do.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         self.ack || is_revocation(&self.fragment)
@@ -60,7 +66,7 @@ impl LogEntry {
     }
 }
 
-/// An entry whose fragment is borrowed, as from the bytes of a block.
+/// A log entry that borrows its fragment, for example from a block's buffer.
 #[derive(Clone, Copy)]
 pub(in crate::engine) struct EntryView<'a> {
     pub(in crate::engine) origin: Origin,
@@ -71,7 +77,8 @@ pub(in crate::engine) struct EntryView<'a> {
 }
 
 impl<'a> EntryView<'a> {
-    /// Reads the entry at the front of `rest`.
+    /// Decodes the entry at the start of `rest`, and advances `rest` past it. Returns `None` if `rest` is
+    /// empty or malformed.
     pub(super) fn take(rest: &mut &'a [u8]) -> Option<Self> {
         let origin = Origin { replica: ReplicaId(take_number(rest)?), incarnation: take_number(rest)? };
         let seq = take_number(rest)?;
@@ -81,12 +88,12 @@ impl<'a> EntryView<'a> {
         Some(Self { origin, seq, key, ack, fragment: rest.split_off(..length)? })
     }
 
-    /// As [`LogEntry::bytes`].
+    /// Returns the entry's approximate memory usage in bytes, like [`LogEntry::bytes`].
     pub(in crate::engine) fn bytes(&self) -> usize {
         self.fragment.len() + ENTRY_BYTES
     }
 
-    /// A copy, which does not keep the block in memory.
+    /// Copies the view into an owned entry, which does not keep the block in memory.
     pub(in crate::engine) fn to_entry(self) -> LogEntry {
         let Self { origin, seq, key, ack, fragment } = self;
         LogEntry { origin, seq, key, ack, fragment: Bytes::copy_from_slice(fragment), trace: None }
@@ -97,13 +104,15 @@ fn take_number<T: TryFrom<u64>>(rest: &mut &[u8]) -> Option<T> {
     varint::take(rest).ok()?.try_into().ok()
 }
 
-/// Entries that are written together. They stay encoded in memory, too: one allocation for hundreds of entries, most of
-/// which nobody reads again.
+/// A batch of log entries that are written to disk together.
+///
+/// The entries stay encoded in memory. Hundreds of entries then share one allocation, and most of them are
+/// never read again.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(in crate::engine) struct Block {
     pub(in crate::engine) number: u64,
-    /// The highest stamp that this node had given or seen when it was closed, but for those of a clock
-    /// that was known to be wrong by then.
+    /// The highest timestamp that this node had assigned or seen when the block was closed. It excludes
+    /// timestamps that were known by then to come from a wrong clock.
     pub(in crate::engine) hlc: u64,
     count: u64,
     bytes: usize,
@@ -112,7 +121,7 @@ pub(in crate::engine) struct Block {
 
 impl std::fmt::Debug for Block {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Entries hold the values of users.
+        // Entries contain user data, which must not appear in logs.
         write!(f, "Block({}, {} entries)", self.number, self.count)
     }
 }
@@ -132,7 +141,7 @@ impl Block {
         self.bytes += entry.bytes();
     }
 
-    /// Gives the block in no more memory than it needs, and goes on as the next one, empty.
+    /// Returns a copy of this block without spare capacity, and resets `self` to be the next, empty block.
     pub(super) fn close(&mut self) -> Self {
         let closed = self.clone();
         self.encoded.clear();
@@ -144,24 +153,24 @@ impl Block {
         self.count == 0
     }
 
-    /// The sum of [`LogEntry::bytes`].
+    /// Returns the sum of [`LogEntry::bytes`] over all entries in the block.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// The entries, one behind the other.
+    /// Returns the concatenated encodings of the block's entries.
     pub(super) fn encoded_entries(&self) -> &[u8] {
         &self.encoded
     }
 
-    /// The entries in the order in which they arrived.
+    /// Returns the entries in the order in which they were appended.
     pub(in crate::engine) fn entries(&self) -> impl Iterator<Item = EntryView<'_>> {
         let mut rest = &self.encoded[..];
         std::iter::from_fn(move || EntryView::take(&mut rest))
     }
 
     pub(in crate::engine) fn encode(&self) -> Vec<u8> {
-        // With room for a seal.
+        // Reserve extra capacity, so that encrypting the block does not reallocate it.
         let mut out = Vec::with_capacity(self.encoded.len() + 64);
         out.push(VERSION);
         put_number(&mut out, self.hlc);
@@ -181,6 +190,7 @@ impl Block {
         let hlc = take_number(&mut rest).ok_or(Malformed)?;
         let count = take_number(&mut rest).ok_or(Malformed)?;
         let mut block = Self { number, hlc, count, bytes: 0, encoded: rest.to_vec() };
+        // Validate all entries now, so that `entries` cannot stop early on malformed data later.
         for _ in 0..count {
             block.bytes += EntryView::take(&mut rest).ok_or(Malformed)?.bytes();
         }
@@ -231,7 +241,7 @@ mod tests {
         #[test]
         fn noise_never_panics(noise in proptest::collection::vec(any::<u8>(), 0..200)) {
             let _ = Block::decode(1, &noise);
-            // With its checksum, noise reaches the entries.
+            // Add a valid checksum, so that the random bytes reach the entry decoder.
             let mut checked = [&[VERSION][..], &noise].concat();
             checked.extend(xxh3_64_with_seed(&checked, 1).to_le_bytes());
             if let Ok(block) = Block::decode(1, &checked) {

@@ -1,10 +1,11 @@
-//! PURE. In which blocks the entries of one partition are.
+//! An index that maps a partition's log entries to the blocks that contain them. This module is pure: it uses
+//! no clock, randomness or I/O.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use sojourn_model::session::{Dot, Origin};
 
-/// Entries `first` to `last` of an origin, all in one block and in that order.
+/// Consecutive entries of one origin that are stored in the same block, in sequence order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::engine) struct Run {
     pub(in crate::engine) first: u64,
@@ -12,20 +13,22 @@ pub(in crate::engine) struct Run {
     pub(in crate::engine) block: u64,
 }
 
-/// So many fill a span of 64 bytes.
+/// The maximum number of entries in an `IndexSpan`, chosen so that a span occupies 64 bytes.
 const SPAN_ENTRIES: usize = 23;
 
-/// Consecutive entries of an origin. The log holds millions of entries, and hardly two of a partition share a block, so
-/// each takes only the distance of its block from that of the first one.
+/// The block numbers of consecutive entries of one origin.
+///
+/// The log contains millions of entries, and two entries of a partition rarely share a block. To save memory,
+/// each entry stores only a 16-bit offset from `base_block`.
 #[derive(Debug)]
 struct Span {
     first: u64,
     block: u64,
-    /// At least 1.
+    /// The number of entries in the span, which is at least 1.
     count: u8,
-    /// The first entry arrived after the one before it.
+    /// Whether the span's first entry was appended after the entry with the preceding sequence number.
     is_in_order: bool,
-    /// Never descending.
+    /// Each entry's block number minus `base_block`. The offsets never decrease.
     distances: [u16; SPAN_ENTRIES],
 }
 
@@ -34,13 +37,13 @@ impl Span {
         self.first + u64::from(self.count - 1)
     }
 
-    /// Number and block of each entry.
+    /// Returns the sequence number and block number of each entry.
     fn entries(&self) -> impl Iterator<Item = (u64, u64)> {
         let blocks = self.distances.iter().map(|distance| self.block + u64::from(*distance));
         (self.first..=self.last()).zip(blocks)
     }
 
-    /// Adds an entry after the last one. False if it needs a span of its own.
+    /// Appends an entry to the span. Returns false if the entry needs a new span.
     fn push(&mut self, seq: u64, block: u64) -> bool {
         let count = usize::from(self.count);
         let distance = block.checked_sub(self.block).and_then(|distance| u16::try_from(distance).ok());
@@ -53,7 +56,7 @@ impl Span {
         true
     }
 
-    /// Forgets entries in earlier blocks. False if none is left.
+    /// Drops the entries in blocks before `block`. Returns false if the span is now empty.
     fn keep_from(&mut self, block: u64) -> bool {
         let gone = self.entries().take_while(|(_, held_in)| *held_in < block).count();
         self.distances.copy_within(gone.., 0);
@@ -63,17 +66,18 @@ impl Span {
     }
 }
 
-/// For each origin its spans, ascending and disjoint.
+/// Maps the dots of a partition's log entries to block numbers. Each origin's spans are sorted and disjoint.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Index {
     spans: BTreeMap<Origin, VecDeque<Span>>,
 }
 
 impl Index {
+    /// Records that the entry `dot` is in `block`. If the entry is already indexed, its first block is kept.
     pub(in crate::engine) fn add(&mut self, dot: Dot, block: u64) {
         let spans = self.spans.entry(dot.origin).or_default();
         let is_before = |span: &Span| span.first <= dot.seq;
-        // Nearly always the entry follows the newest one.
+        // Fast path: an entry almost always follows the newest one.
         let at =
             if spans.back().is_none_or(is_before) { spans.len() } else { spans.partition_point(is_before) };
         let before = at.checked_sub(1).and_then(|before| spans.get_mut(before));
@@ -86,14 +90,14 @@ impl Index {
         }
     }
 
-    /// Has the CPU load what the next entry of an origin changes.
+    /// Prefetches the span that the next entry of `origin` will update into the CPU cache.
     pub(in crate::engine) fn prefetch(&self, origin: &Origin) {
         if let Some(newest) = self.spans.get(origin).and_then(VecDeque::back) {
             prefetch_index::prefetch_index(std::slice::from_ref(newest), 0);
         }
     }
 
-    /// The runs that hold `seq` and what comes after it.
+    /// Returns the runs of `origin`'s entries whose sequence numbers are `seq` or higher.
     fn runs(&self, origin: &Origin, seq: u64) -> impl Iterator<Item = Run> {
         let spans =
             self.spans.get(origin).map(|spans| spans.range(spans.partition_point(|it| it.last() < seq)..));
@@ -111,23 +115,23 @@ impl Index {
         })
     }
 
-    /// The first run that holds `seq` or what comes after it, from there on.
+    /// Returns the first run of `origin`'s entries whose sequence numbers are `seq` or higher.
     pub(in crate::engine) fn from(&self, origin: &Origin, seq: u64) -> Option<Run> {
         self.runs(origin, seq).next()
     }
 
-    /// The origins that have entries in the log.
+    /// Returns the origins that have entries in the log.
     pub(in crate::engine) fn origins(&self) -> impl Iterator<Item = Origin> {
         self.spans.keys().copied()
     }
 
-    /// The blocks that hold any entry, the newest first.
+    /// Returns the numbers of all blocks that contain indexed entries, newest first.
     pub(in crate::engine) fn newest_blocks(&self) -> impl Iterator<Item = u64> + use<> {
         let entries = self.spans.values().flatten().flat_map(Span::entries);
         entries.map(|(_, block)| block).collect::<BTreeSet<u64>>().into_iter().rev()
     }
 
-    /// Forgets entries in blocks that are gone.
+    /// Drops the entries in blocks before `block`, after the log has been truncated.
     pub(in crate::engine) fn forget_before(&mut self, block: u64) {
         self.spans.retain(|_, spans| {
             spans.retain_mut(|span| span.keep_from(block));

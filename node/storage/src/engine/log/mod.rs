@@ -1,8 +1,8 @@
 //! The replication log, which is also the write-ahead log.
 //!
-//! Entries of all callers are packed into blocks. One writer task puts closed
-//! blocks into the store and syncs it; all callers that wait share one sync
-//! (group commit). The newest blocks stay in memory for peers that lag a little.
+//! Concurrent entries are packed into blocks. A single writer task writes closed blocks to the store and
+//! syncs them, so all waiting callers share one sync (group commit). The newest blocks stay in memory for
+//! peers that lag slightly.
 
 mod block;
 mod index;
@@ -25,40 +25,41 @@ use crate::engine::error::EngineError;
 use crate::store::keys::{BlockKey, StoreKey};
 use crate::store::{Store, StoreError, Tree};
 
-/// The writer is woken for so many blocks, unless somebody waits or the interval is over. Each turn of it takes two
-/// switches between threads.
+/// The number of closed blocks that wakes the writer when no caller is waiting and the sync interval has not
+/// elapsed. Blocks are batched because each wakeup costs two thread switches.
 const DUE_BLOCKS: usize = 4;
 
-/// How far the writer has come.
+/// The log writer's progress, which waiting callers watch.
 #[derive(Debug, Clone, Default)]
 struct Progress {
-    /// All blocks below are in the store.
+    /// All blocks with a lower number have been written to the store.
     written: u64,
-    /// All blocks below survive a power loss.
+    /// All blocks with a lower number have been synced to disk.
     synced: u64,
     failed: Option<Arc<str>>,
 }
 
+/// The log's mutable state, which one mutex protects.
 #[derive(Debug)]
 struct Blocks {
     open: Block,
     closed: VecDeque<Arc<Block>>,
-    /// Closed blocks, until there is no room for them.
+    /// Recently closed blocks by number, which are cached until they exceed the memory limit.
     recent: BTreeMap<u64, Arc<Block>>,
     recent_bytes: usize,
-    /// Entries not yet in the store.
+    /// The total size of the entries that are not yet written to the store, in bytes.
     pending_bytes: usize,
-    /// Blocks in the store, with their size.
+    /// The size of each block in the store in bytes, by block number.
     on_disk: BTreeMap<u64, u64>,
     disk_bytes: u64,
-    /// Bytes written since the start.
+    /// The total bytes written to the store since startup.
     written_bytes: u64,
     write_wanted: bool,
     sync_wanted: bool,
     failed: bool,
 }
 
-/// The log of one node.
+/// A node's replication log, which contains the entries of all its partitions.
 pub(super) struct Log {
     blocks: Mutex<Blocks>,
     progress: watch::Sender<Progress>,
@@ -71,7 +72,8 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// A log whose blocks are `on_disk` already.
+    /// Creates a log that continues after the blocks that are already on disk. `on_disk` maps their numbers
+    /// to their sizes in bytes.
     pub(super) fn new(config: &EngineConfig, on_disk: BTreeMap<u64, u64>, next: u64, hlc: u64) -> Self {
         let progress = Progress { written: next, synced: next, failed: None };
         let disk_bytes = on_disk.values().sum();
@@ -100,15 +102,18 @@ impl Log {
         }
     }
 
-    /// Adds an entry; says in which block it will be. Stamps above `hlc_max` are of a clock that was
-    /// wrong: later blocks do not name them, or a start would wait for that time as long as there is a log.
+    /// Appends an entry, and returns the number of the block that contains it.
+    ///
+    /// Timestamps above `hlc_max` came from a wrong clock, and are not carried forward into later block
+    /// headers. Otherwise, every restart would wait for the wall clock to reach such a timestamp.
     pub(super) fn append(&self, entry: EntryView<'_>, hlc: u64, hlc_max: u64) -> Result<u64, EngineError> {
         let mut blocks = self.blocks.lock();
         if blocks.failed {
             return Err(self.failure());
         }
         if blocks.open.hlc > hlc_max && hlc <= hlc_max {
-            // The open block may hold a write with such a stamp.
+            // The open block may contain a write with the too-high timestamp. Close it with its header
+            // intact, and lower only the next block's timestamp.
             self.close(&mut blocks);
             blocks.open.hlc = hlc;
         }
@@ -130,7 +135,8 @@ impl Log {
         Ok(number)
     }
 
-    /// Closes the open block; says which number the next one has.
+    /// Closes the open block unless it is empty, and returns the number of the block that receives the next
+    /// entry.
     pub(super) fn cut(&self) -> u64 {
         let mut blocks = self.blocks.lock();
         self.close(&mut blocks);
@@ -147,13 +153,15 @@ impl Log {
         blocks.closed.push_back(block);
     }
 
-    /// Waits while too much waits for the disk.
+    /// Applies backpressure by waiting until the size of the unwritten entries is below its limit.
     pub(super) async fn wait_for_room(&self) -> Result<(), EngineError> {
         if self.has_room() {
             return Ok(());
         }
         let mut progress = self.progress.subscribe();
         loop {
+            // Mark the progress as seen before checking the capacity, so that a write that completes in
+            // between still wakes `changed`.
             if let Some(failed) = &progress.borrow_and_update().failed {
                 return Err(EngineError::not_ready(failed.as_ref()));
             }
@@ -167,23 +175,23 @@ impl Log {
         }
     }
 
-    /// Whether the disk takes writes, and keeps up.
+    /// Returns whether the log has not failed and the size of its unwritten entries is below the limit.
     pub(super) fn has_room(&self) -> bool {
         let blocks = self.blocks.lock();
         !blocks.failed && blocks.pending_bytes < self.pending_bytes_max
     }
 
-    /// Waits until a block survives a power loss.
+    /// Waits until `block` is synced to disk.
     pub(super) async fn synced(&self, block: u64) -> Result<(), EngineError> {
         self.wait(block, true).await
     }
 
-    /// All blocks below this one survive a power loss.
+    /// Returns the number of the first block that is not yet synced to disk.
     pub(super) fn synced_below(&self) -> u64 {
         self.progress.borrow().synced
     }
 
-    /// Waits until a block is in the store.
+    /// Waits until `block` is written to the store, though not necessarily synced.
     pub(super) async fn written(&self, block: u64) -> Result<(), EngineError> {
         self.wait(block, false).await
     }
@@ -201,6 +209,7 @@ impl Log {
         }
         let reached = progress.wait_for(|now| now.failed.is_some() || is_reached(now)).await;
         match reached {
+            // A block that reached the disk before the log failed still counts as a success.
             Ok(now) if is_reached(&now) => Ok(()),
             Ok(now) => {
                 Err(EngineError::not_ready(now.failed.as_deref().unwrap_or("the replication log has failed")))
@@ -209,18 +218,19 @@ impl Log {
         }
     }
 
-    /// The number of the newest entry's block, or of the one before the first.
+    /// Returns the number of the newest block that contains entries. If the log is empty, this is the number
+    /// that precedes the open block's.
     pub(super) fn newest(&self) -> Option<u64> {
         let blocks = self.blocks.lock();
         if blocks.open.is_empty() { blocks.open.number.checked_sub(1) } else { Some(blocks.open.number) }
     }
 
-    /// Resolves when there is something to write before the next interval.
+    /// Waits until the writer has work to do before the next sync interval.
     pub(super) async fn woken(&self) {
         self.wake.notified().await;
     }
 
-    /// Ends all writing: after a failed write or sync nothing on this disk can be vouched for.
+    /// Stops all writing permanently. After a failed write or sync, the disk's contents cannot be trusted.
     pub(super) fn fail(&self, detail: &str) {
         self.blocks.lock().failed = true;
         self.progress.send_modify(|progress| {
@@ -228,7 +238,7 @@ impl Log {
         });
     }
 
-    /// Why writing ended, if it did.
+    /// Returns a not-ready error with the reason if the log has failed.
     pub(super) fn health(&self) -> Result<(), EngineError> {
         match &self.progress.borrow().failed {
             Some(detail) => Err(EngineError::not_ready(detail.as_ref())),
@@ -236,7 +246,7 @@ impl Log {
         }
     }
 
-    /// Completes once writing has ended.
+    /// Waits until the log fails or is shut down.
     pub(super) async fn failed(&self) {
         // The sender lives as long as the log.
         let _ = self.progress.subscribe().wait_for(|progress| progress.failed.is_some()).await;
@@ -246,7 +256,7 @@ impl Log {
         self.health().err().unwrap_or_else(|| EngineError::not_ready("the replication log has failed"))
     }
 
-    /// A block that is still in memory.
+    /// Returns the block with this number if it is still in memory.
     pub(super) fn in_memory(&self, number: u64) -> Option<Arc<Block>> {
         let blocks = self.blocks.lock();
         if number == blocks.open.number {
@@ -255,24 +265,24 @@ impl Log {
         blocks.recent.get(&number).cloned()
     }
 
-    /// Bytes written to the disk since the start.
+    /// Returns the total bytes written to disk since startup.
     pub(super) fn written_bytes(&self) -> u64 {
         self.blocks.lock().written_bytes
     }
 
-    /// Whether the log takes more of the disk than it may: a checkpoint lets it shrink.
+    /// Returns whether the log exceeds its size limit on disk. A checkpoint allows it to be truncated.
     pub(super) fn is_too_large(&self) -> bool {
         self.blocks.lock().disk_bytes > self.disk_bytes_max
     }
 
-    /// Bytes on disk, and waiting for it.
+    /// Returns the log's size on disk and the size of its unwritten entries, both in bytes.
     pub(super) fn sizes(&self) -> (u64, usize) {
         let blocks = self.blocks.lock();
         (blocks.disk_bytes, blocks.pending_bytes)
     }
 }
 
-/// Reads one block from the store.
+/// Reads and decodes a block from the store. Returns `None` if the block does not exist.
 pub(super) fn read_block(store: &dyn Store, number: u64) -> Result<Option<Block>, StoreError> {
     let Some(bytes) = store.get(Tree::Log, &BlockKey(number).encode())? else { return Ok(None) };
     decode_block(number, bytes).map(Some)

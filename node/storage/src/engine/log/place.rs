@@ -1,4 +1,4 @@
-//! Reading the log from a place on, as long as it is in memory.
+//! Positions in the log, and reading the in-memory part of the log from a position.
 
 use std::sync::Arc;
 
@@ -6,33 +6,33 @@ use tokio::sync::futures::Notified;
 
 use super::{EntryView, Log, LogEntry};
 
-/// A place in this start's log, between two entries.
+/// A position between two log entries. It is valid only until the node restarts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LogPlace {
     block: u64,
-    /// Within the encoded entries of the block.
+    /// The byte offset within the block's encoded entries.
     offset_bytes: usize,
 }
 
 impl Log {
-    /// The place after the newest entry.
+    /// Returns the position after the newest entry.
     pub(in crate::engine) fn end(&self) -> LogPlace {
         let blocks = self.blocks.lock();
         LogPlace { block: blocks.open.number, offset_bytes: blocks.open.encoded_entries().len() }
     }
 
-    /// Resolves after the next entry.
+    /// Returns a future that completes when the next entry is appended.
     pub(in crate::engine) fn grown(&self) -> Notified<'_> {
         self.grown.notified()
     }
 
-    /// Wakes those who wait for an entry.
+    /// Wakes the tasks that are waiting for a new entry.
     pub(in crate::engine) fn tell_followers(&self) {
         self.grown.notify_waiters();
     }
 
-    /// Entries after a place, at most `items_max`, and the place after them; none if
-    /// the place is no longer in memory.
+    /// Returns up to `items_max` entries after `position`, and the position that follows them. Returns `None`
+    /// if `position` is no longer in memory.
     pub(in crate::engine) fn after(
         &self,
         place: LogPlace,

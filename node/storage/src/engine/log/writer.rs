@@ -1,4 +1,4 @@
-//! What the log's one writer does: blocks to the store, syncs, old blocks away.
+//! The log's disk operations: writing blocks, syncing them and deleting old ones.
 
 use std::sync::Arc;
 
@@ -6,17 +6,18 @@ use super::{Block, Blocks, EntryView, Log, read_block};
 use crate::store::keys::{BlockKey, StoreKey};
 use crate::store::{Batch, Store, StoreError, Tree};
 
-/// Blocks dropped in one batch.
+/// The maximum number of blocks to delete in one batch.
 const DROPS_MAX: usize = 64;
 
-/// What the writer does next.
+/// The blocks for the log writer to write next, and whether to sync afterward.
 pub(in crate::engine) struct Work {
     blocks: Vec<Arc<Block>>,
     sync: bool,
 }
 
 impl Log {
-    /// What is to be done now; `all` closes the open block and syncs everything.
+    /// Takes the writer's next job, or returns `None` if there is nothing to do. With `flush_all`, the job
+    /// includes the open block and syncs everything.
     pub(in crate::engine) fn take_work(&self, all: bool) -> Option<Work> {
         let mut blocks = self.blocks.lock();
         if blocks.failed {
@@ -24,6 +25,7 @@ impl Log {
         }
         let sync_wanted = std::mem::take(&mut blocks.sync_wanted);
         let write_wanted = std::mem::take(&mut blocks.write_wanted);
+        // A waiting caller's entry may be in the open block, so close that block even if it is not full.
         if all || sync_wanted || write_wanted {
             self.close(&mut blocks);
         }
@@ -35,7 +37,7 @@ impl Log {
         (work.sync || !work.blocks.is_empty()).then_some(work)
     }
 
-    /// Does it, waiting for the disk.
+    /// Writes the job's blocks to the store, and marks the log as failed on an error. Blocks on disk I/O.
     pub(in crate::engine) fn write(&self, store: &dyn Store, work: &Work) {
         match write(store, work) {
             Ok(sizes) => self.wrote(work, &sizes),
@@ -68,6 +70,7 @@ impl Log {
     fn forget_old(&self, blocks: &mut Blocks, written: u64) {
         while blocks.recent_bytes > self.memory_bytes_max {
             let Some(oldest) = blocks.recent.first_entry() else { break };
+            // A block that is not yet on disk must stay cached, because readers have no other source for it.
             if *oldest.key() >= written {
                 break;
             }
@@ -76,9 +79,11 @@ impl Log {
         }
     }
 
-    /// Leaves only some entries in a block that is written. The block itself stays, also without any:
-    /// its number is not used again, and it says up to where stamps were given. Memory forgets it, so
-    /// that no reader goes on at a place that is now another one. Not while [`Self::truncate`] runs.
+    /// Rewrites a stored block so that it contains only the entries that match `should_keep`. Must not run
+    /// concurrently with [`Self::truncate`].
+    ///
+    /// The block is kept even if it becomes empty, so that its number is not reused and its highest timestamp
+    /// is preserved. It is evicted from memory, because readers' offsets into it are no longer valid.
     pub(in crate::engine) fn thin_out(
         &self,
         store: &dyn Store,
@@ -102,8 +107,8 @@ impl Log {
         store.apply(batch)
     }
 
-    /// Drops the oldest blocks while the log is too large, none from `needed` on. Says what is the oldest left; none if
-    /// nothing was dropped.
+    /// Deletes the oldest blocks while the log exceeds its size limit, but keeps `oldest_needed` and all
+    /// later blocks. Returns the number of the oldest remaining block, or `None` if nothing was deleted.
     pub(in crate::engine) fn truncate(
         &self,
         store: &dyn Store,
@@ -135,7 +140,7 @@ impl Log {
 
 fn write(store: &dyn Store, work: &Work) -> Result<Vec<u64>, StoreError> {
     let mut sizes = Vec::with_capacity(work.blocks.len());
-    // One at a time: then a block stays in the CPU's cache while it is hashed, sealed and written.
+    // Write one block at a time, so that it stays in the CPU cache while it is hashed, encrypted and written.
     for block in &work.blocks {
         let (mut batch, bytes) = (Batch::default(), block.encode());
         sizes.push(bytes.len() as u64);

@@ -1,4 +1,5 @@
-//! PURE. The records of a partition that are in memory, and which of them may be evicted.
+//! A partition's record cache and its eviction policy. This module is pure: it uses no clock, randomness or
+//! I/O.
 
 use std::hint::black_box;
 
@@ -7,25 +8,26 @@ use sojourn_model::session::{Key, Origin};
 
 use super::PartitionState;
 
-/// The memory that a cached record takes beside its bytes.
+/// The memory that a cached record uses in addition to its encoded state, in bytes.
 pub(in crate::engine) const SLOT_BYTES: usize = 96;
 
-/// How many records one eviction looks at.
+/// The maximum number of slots that one eviction attempt examines.
 pub(in crate::engine) const EVICTION_STEPS_MAX: usize = 16;
 
-/// A cached record.
+/// The cache entry for one record.
 #[derive(Debug, Default)]
 pub(super) struct Slot {
-    /// None: there is no record, though the store may still hold one that was removed.
+    /// The encoded record, or `None` if the record does not exist. The store may still contain a removed
+    /// record until the next checkpoint.
     pub(super) state: Option<Bytes>,
-    /// It has changed since the last checkpoint, so it must not be evicted.
+    /// Whether the slot has changes that are not yet in the store, and therefore must not be evicted.
     pub(super) pinned: bool,
-    /// It is among the records that the next checkpoint takes.
+    /// Whether the next checkpoint must write this record.
     pub(super) dirty: bool,
-    /// It was used since the clock hand passed.
+    /// Whether the record was accessed since the eviction cursor last passed it.
     pub(super) used: bool,
-    /// The digest lacks its hash so far: it is long, or changes again and again, and nobody needs the digest after each
-    /// change.
+    /// Whether the digest still lacks this record's hash. Hashing is postponed for records that are large or
+    /// change repeatedly, because the digest is not needed after every change.
     pub(super) unhashed: bool,
 }
 
@@ -36,24 +38,26 @@ impl Slot {
 }
 
 impl PartitionState {
-    /// The memory taken by records, and by those of them that wait for the next checkpoint. What the current one
-    /// writes does not count: if it did, many large records could leave no room for changes while they are written, and
-    /// one checkpoint would follow the other without a pause.
+    /// Returns the memory used by all cached records and by the dirty ones, in bytes.
+    ///
+    /// Records that the current checkpoint is writing do not count as dirty. If they did, large records could
+    /// use up the dirty limit while they are written, and checkpoints would run back to back.
     pub(in crate::engine) fn bytes(&self) -> (usize, usize) {
         (self.slots_bytes, self.dirty_bytes)
     }
 
-    /// True if the store holds records that memory does not.
+    /// Returns whether the store contains records that are not cached.
     pub(in crate::engine) fn is_cold(&self) -> bool {
         self.digest.records > self.cached
     }
 
-    /// How many records have been evicted so far.
+    /// Returns the number of records that have been evicted so far.
     pub(in crate::engine) fn evictions(&self) -> u64 {
         self.evicted.count()
     }
 
-    /// Whether a record after one key and up to another may have been evicted since there were so many evictions.
+    /// Returns whether a record in the key range `(after, end]` may have been evicted since the eviction
+    /// count was `evictions`.
     pub(in crate::engine) fn may_be_evicted(
         &self,
         after: Option<Key>,
@@ -69,13 +73,16 @@ impl PartitionState {
         self.slots.prefetch(key);
     }
 
-    /// Has the CPU load what each write of an origin changes, beside its record.
+    /// Prefetches the partition state that every write from `origin` updates, except the record itself, into
+    /// the CPU cache.
     pub(in crate::engine) fn prefetch_write(&self, origin: &Origin) {
         self.index.prefetch(origin);
+        // `black_box` keeps the compiler from removing these reads, whose only purpose is to load the cache
+        // lines.
         black_box((self.last_given(origin), self.bytes(), self.digest.records, self.first_block));
     }
 
-    /// Puts a record into memory that has no slot.
+    /// Adds a slot to the cache. `key` must not have a slot yet.
     pub(super) fn insert(&mut self, key: Key, slot: Slot) {
         self.slots_bytes += slot.bytes();
         self.cached += u64::from(slot.state.is_some());
@@ -87,13 +94,14 @@ impl PartitionState {
         self.cached -= u64::from(slot.state.is_some());
     }
 
-    /// Evicts one record, if one that may go is found soon (clock algorithm). Returns how many
-    /// bytes that freed.
+    /// Tries to evict one record with the CLOCK algorithm, examining at most `EVICTION_STEPS_MAX` slots.
+    /// Returns the number of bytes freed.
     pub(in crate::engine) fn evict(&mut self) -> usize {
         let mut victim = None;
         let mut hand = None;
         for (key, slot) in self.slots.after_mut(self.hand).take(EVICTION_STEPS_MAX) {
             hand = Some(*key);
+            // A recently used slot gets a second chance: its flag is cleared, and the next pass can evict it.
             if !slot.pinned && !std::mem::take(&mut slot.used) {
                 victim = Some(*key);
                 break;
@@ -111,8 +119,8 @@ impl PartitionState {
         slot.bytes()
     }
 
-    /// The records in memory after a key, ascending. One without a state was removed, but the store
-    /// may still hold it.
+    /// Returns the cached records whose keys are greater than `after`, in key order. A state of `None` means
+    /// that the record does not exist, even if the store still contains it.
     pub(in crate::engine) fn cached_after(
         &self,
         after: Option<Key>,

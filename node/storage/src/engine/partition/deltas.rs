@@ -1,8 +1,11 @@
-//! PURE. Which large records the store need not take whole again.
+//! Tracks which fields of large records have changed, so that a checkpoint can write a delta instead of the
+//! full record.
 //!
-//! The store keeps a large record as it once was, and beside it the delta: the entries that have changed since, as a
-//! fragment. Merging both gives the record. So a small change of a large session is a small write, whenever the next
-//! checkpoint comes.
+//! The store keeps the last full copy of a large record (the base), and a delta. The delta is a fragment with
+//! the fields that have changed since the base was written, and merging the two yields the record. A small
+//! change to a large session is therefore a small write.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,16 +13,16 @@ use bytes::Bytes;
 use sojourn_model::session::codec::excerpt::Parts;
 use sojourn_model::session::{Key, Name, Session};
 
-/// What has changed in a record since the store took it whole.
+/// The parts of a record that have changed since it was last written in full.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::engine) enum Changed {
-    /// These entries, and perhaps the last use.
+    /// Only these fields have changed, and possibly the time of last use.
     Entries(Entries),
-    /// More than entries.
+    /// The change cannot be expressed as a delta, so the record must be written in full.
     More,
 }
 
-/// Names of entries.
+/// The names of some of a session's attributes, counters and sets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::engine) struct Entries {
     attributes: BTreeSet<Name>,
@@ -27,15 +30,15 @@ pub(in crate::engine) struct Entries {
     sets: BTreeSet<Name>,
 }
 
-/// How the store has a large record.
+/// How a large record differs from its last full copy in the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::engine) struct Base {
     pub(in crate::engine) changed: Changed,
-    /// The store has a delta of it.
+    /// Whether the store currently contains a delta for the record.
     pub(in crate::engine) has_delta: bool,
 }
 
-/// The large records in memory of which the store has a base.
+/// The delta state of each large cached record that has a full copy in the store.
 #[derive(Debug, Default)]
 pub(super) struct Deltas {
     bases: BTreeMap<Key, Base>,
@@ -48,7 +51,8 @@ impl Default for Changed {
 }
 
 impl Changed {
-    /// What a fragment changes in a record that takes so many bytes. Of small ones nobody asks.
+    /// Returns the scope of the change that `fragment` makes to `record`. Records smaller than
+    /// `base_bytes_min` never have deltas, so their fields are not tracked.
     pub(in crate::engine) fn by(fragment: &Session, record: Option<&Bytes>, base_bytes_min: usize) -> Self {
         let is_large = record.is_some_and(|record| record.len() >= base_bytes_min);
         if is_large { Self::of(fragment) } else { Self::More }
@@ -77,7 +81,7 @@ impl Entries {
         }
     }
 
-    /// For an excerpt.
+    /// Returns the field names in the form that is needed to extract an excerpt of the record.
     pub(in crate::engine) fn parts(&self) -> Parts<'_> {
         fn names(names: &BTreeSet<Name>) -> Vec<&str> {
             names.iter().map(|name| &**name).collect()
@@ -98,21 +102,22 @@ impl Entries {
 }
 
 impl Base {
-    /// Of a record that was just read.
+    /// Returns the state of a record that matches the store, given the record's stored delta if it has one.
     pub(in crate::engine) fn read(delta: Option<&Session>) -> Self {
         Self { changed: delta.map_or_else(Changed::default, Changed::of), has_delta: delta.is_some() }
     }
 }
 
 impl Deltas {
-    /// A record was read from the store.
+    /// Starts tracking a record that was loaded from the store, if it is large.
     pub(super) fn loaded(&mut self, key: Key, base: Option<Base>) {
         if let Some(base) = base {
             self.bases.insert(key, base);
         }
     }
 
-    /// The store has something of a record that cannot be read.
+    /// Marks a record's stored data as corrupt, so that the next checkpoint replaces the full copy and
+    /// removes any delta.
     pub(super) fn corrupt(&mut self, key: Key) {
         self.bases.insert(key, Base { changed: Changed::More, has_delta: true });
     }
@@ -123,32 +128,35 @@ impl Deltas {
         }
     }
 
-    /// As [`Self::changed`], of attributes alone.
+    /// Records that the attributes in `names` were overwritten.
     pub(super) fn overwritten<'n>(&mut self, key: &Key, names: impl Iterator<Item = &'n str>) {
         if let Some(Base { changed: Changed::Entries(entries), .. }) = self.bases.get_mut(key) {
             entries.attributes.extend(names.map(Name::from));
         }
     }
 
-    /// A record is in memory no longer.
+    /// Stops tracking a record that was evicted from the cache.
     pub(super) fn forget(&mut self, key: &Key) {
         self.bases.remove(key);
     }
 
-    /// A checkpoint takes a record: what has changed by now. What changes from here on counts for the next one.
+    /// Returns a record's delta state for a checkpoint, and starts tracking changes for the next checkpoint.
     pub(super) fn taken(&mut self, key: Key, is_large: bool) -> Option<Base> {
         let taken = self.bases.remove(&key);
+        // Assume that the checkpoint writes the record in full. If it writes a delta instead,
+        // `record_delta_written` corrects this state.
         if is_large {
             self.bases.insert(key, Base::read(None));
         }
         taken
     }
 
-    /// A checkpoint has written a delta with these entries, not the whole record.
+    /// Records that a checkpoint wrote a delta with these fields instead of the full record.
     pub(super) fn written(&mut self, key: &Key, entries: Entries) {
         let Some(base) = self.bases.get_mut(key) else { return };
         base.has_delta = true;
         if !sojourn_model::injected_bug!(DeltaForgetsTheLast) {
+            // The next delta replaces this one in the store, so it must contain these fields too.
             base.changed.join(Changed::Entries(entries));
         }
     }

@@ -1,22 +1,24 @@
-//! PURE. Which records have been evicted of late: what was read from the store before that may be outdated.
+//! Tracks recently evicted records, to detect store reads that may have become stale. This module is pure: it
+//! uses no clock, randomness or I/O.
 
 use std::collections::VecDeque;
 
 use sojourn_model::session::Key;
 
-/// Keys that are remembered. What was read before all of them counts as outdated.
+/// The number of evicted keys to remember. A read that started before all of these evictions is treated as
+/// stale.
 const KEYS_MAX: usize = 1_024;
 
-/// The keys of evicted records, the newest last.
+/// The keys of the most recently evicted records, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Evicted {
     keys: VecDeque<Key>,
-    /// How many there have been so far.
+    /// The total number of evictions, including those whose keys are no longer remembered.
     count: u64,
 }
 
 impl Evicted {
-    /// None yet, but those before a number are no longer known.
+    /// Creates a history that starts at `count` evictions, whose keys are unknown.
     pub(super) fn starting_at(count: u64) -> Self {
         Self { keys: VecDeque::new(), count }
     }
@@ -33,7 +35,8 @@ impl Evicted {
         self.count += 1;
     }
 
-    /// Whether any of those after the first `count` may be one of the keys that `is_wanted` names.
+    /// Returns whether a key that matches `is_match` may have been evicted after the first `count` evictions.
+    /// Also returns true if the history does not reach back that far.
     pub(super) fn any_since(&self, count: u64, is_wanted: impl Fn(&Key) -> bool) -> bool {
         let since = usize::try_from(self.count.saturating_sub(count)).unwrap_or(usize::MAX);
         since > self.keys.len() || self.keys.iter().rev().take(since).any(is_wanted)

@@ -1,8 +1,10 @@
-//! PURE. What each call asks about the global partition, answered without its lock and without the disk: whether the
-//! principal has ended sessions, and whether the policy has changed.
+//! Answers two questions about the global partition without taking its lock or reading the disk: whether a
+//! principal has ended any sessions, and whether a policy has changed. Every request asks both.
 //!
-//! Both answers may be a wrong yes, which costs a read of the record. Neither is ever a wrong no: the partition notes a
-//! change here before it gives up its lock, so before anybody is told of that change.
+//! A false positive only costs a read of the record. False negatives cannot occur, because the partition
+//! updates the filter before it releases its lock, and therefore before a change is visible.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -11,18 +13,21 @@ use bytes::Bytes;
 use sojourn_model::session::epoch::ends_any;
 use sojourn_model::session::{DecodeLimits, Key};
 
-/// 1 MiB. Once a million principals have ended sessions since the start, one record in twenty is read in vain.
+/// The size of the Bloom filter in 64-bit words (1 MiB). With logouts from a million principals since
+/// startup, the false positive rate is about 5%.
 const FILTER_WORDS: usize = 1 << 17;
 
-/// Records share so many counters of changes.
+/// The number of revision counters. Records are mapped to counters by hash, so several records share each
+/// counter.
 const REVISIONS: usize = 1 << 10;
 
-/// See the module.
+/// A lock-free summary of the global partition, which shows whether a record may contain logouts or may have
+/// changed.
 #[derive(Debug)]
 pub struct GlobalFilter {
-    /// A Bloom filter of the records that end sessions, or of which something is missing.
+    /// A Bloom filter of the records that contain logouts or are incomplete.
     ending: Vec<AtomicU64>,
-    /// All records that were on the disk at the start have been looked at.
+    /// Whether all records that were on disk at startup have been added to the filter.
     is_complete: AtomicBool,
     revisions: Vec<AtomicU64>,
 }
@@ -35,18 +40,20 @@ impl Default for GlobalFilter {
 }
 
 impl GlobalFilter {
-    /// False if there is no such record, or it ends no session.
+    /// Returns whether the record at `key` may contain a logout. If this returns false, the record does not
+    /// exist or ends no sessions.
     pub fn may_end_sessions(&self, key: &Key) -> bool {
         let (word, bits) = self.bits(key);
         !self.is_complete.load(SeqCst) || word.load(SeqCst) & bits == bits
     }
 
-    /// A number that grows with each change of the record.
+    /// Returns a counter that increases whenever the record at `key` changes. It can also increase when other
+    /// records change.
     pub fn revision(&self, key: &Key) -> u64 {
         self.revisions[hash(key) % REVISIONS].load(SeqCst)
     }
 
-    /// A record is found in the store, or has changed.
+    /// Adds a scanned or changed record to the Bloom filter if it contains a logout or cannot be decoded.
     pub(super) fn add(&self, key: &Key, state: &Bytes) {
         if !matches!(ends_any(state, &DecodeLimits::default()), Ok(false))
             && !sojourn_model::injected_bug!(FilterMissesLogouts)
@@ -55,7 +62,7 @@ impl GlobalFilter {
         }
     }
 
-    /// Something of a record is missing, which may be a logout.
+    /// Adds an incomplete record to the Bloom filter, because its missing writes may include a logout.
     pub(super) fn add_missing(&self, key: &Key) {
         self.add_key(key);
         self.changed(key);
@@ -65,14 +72,14 @@ impl GlobalFilter {
         self.revisions[hash(key) % REVISIONS].fetch_add(1, SeqCst);
     }
 
-    /// The partition forgets all records.
+    /// Increments every revision counter. This is needed when the partition drops all of its records.
     pub(super) fn all_changed(&self) {
         for revision in &self.revisions {
             revision.fetch_add(1, SeqCst);
         }
     }
 
-    /// Each record has been added.
+    /// Marks the filter as covering all records, so that it can start ruling keys out.
     pub(super) fn complete(&self) {
         self.is_complete.store(true, SeqCst);
     }
@@ -88,7 +95,7 @@ impl GlobalFilter {
     }
 }
 
-/// The end of a key is a part of a keyed hash.
+/// Returns the low bits of `key`. They already come from a keyed hash, so no further hashing is needed.
 fn hash(key: &Key) -> usize {
     u128::from_be_bytes(key.0) as usize
 }

@@ -1,4 +1,5 @@
-//! PURE. Remembers for a while the outcomes of writes that were made with an idempotency key.
+//! Remembers the outcomes of recent writes that had an idempotency key. This module is pure: it uses no
+//! clock, randomness or I/O.
 
 use std::collections::VecDeque;
 
@@ -7,7 +8,7 @@ use sojourn_model::command::Reply;
 use sojourn_model::session::{Dot, Key, Origin, ReplicaId};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
-/// The outcome of a write; a retry gets the same answer as the first call.
+/// The outcome of a write, which is saved so that a retry gets the same response as the original request.
 #[derive(Debug, Clone)]
 pub(in crate::engine) struct Outcome {
     pub(in crate::engine) reply: Reply,
@@ -16,7 +17,8 @@ pub(in crate::engine) struct Outcome {
     pub(in crate::engine) block: Option<u64>,
 }
 
-/// An outcome in little memory: most writes have an entry in the log, and nothing to answer but that they were made.
+/// A compact form of `WriteOutcome`. The common case, a logged create or update, is stored without a heap
+/// allocation.
 #[derive(Debug)]
 enum Kept {
     Logged { is_created: bool, replica: ReplicaId, incarnation: u32, seq: u64, block: u64 },
@@ -53,18 +55,20 @@ struct Item {
     kept: Kept,
 }
 
-/// The outcomes of one partition, bounded in number and age.
+/// The outcomes of a partition's recent idempotent writes, limited by count and by age.
 ///
-/// An item holds a hash in place of the idempotency key, so the number bounds the memory too: about
-/// 60 bytes an item.
+/// Each entry stores a hash instead of the idempotency key, so the count limit also bounds the memory, at
+/// about 60 bytes per entry.
 #[derive(Debug)]
 pub(in crate::engine) struct Window {
-    /// The oldest first.
+    /// The remembered writes, oldest first.
     items: VecDeque<Item>,
-    /// The number of the oldest item. Numbers wrap around.
+    /// The serial number of the oldest entry. Serial numbers wrap around.
     first: u32,
-    /// The numbers of the items by their calls. Looked up and never walked through: nothing depends on its order. Calls
-    /// that collide on purpose cost a look at each item at most.
+    /// The entries' serial numbers, indexed by request hash.
+    ///
+    /// The table is never iterated, so its order cannot affect determinism. Deliberate hash collisions cost
+    /// at most one comparison per entry.
     numbers: HashTable<u32>,
     items_max: usize,
     age_max_ms: u64,
@@ -75,12 +79,12 @@ impl Window {
         Self { items: VecDeque::new(), first: 0, numbers: HashTable::new(), items_max, age_max_ms }
     }
 
-    /// Identifies a call by its session and idempotency key.
+    /// Returns the hash that identifies a request by its session key and idempotency key.
     pub(in crate::engine) fn call(key: &Key, idempotency_key: &[u8]) -> u128 {
         xxh3_128_with_seed(idempotency_key, xxh3_64(&key.0))
     }
 
-    /// The outcome of the first such call, if it is still remembered.
+    /// Returns the outcome of the original request with this hash, if it is still remembered.
     pub(in crate::engine) fn find(&mut self, call: u128, now_ms: u64) -> Option<Outcome> {
         self.forget_old(now_ms);
         let item = |number: &u32| self.items.get(number.wrapping_sub(self.first) as usize);
@@ -88,7 +92,8 @@ impl Window {
         found.filter(|_| !sojourn_model::injected_bug!(RetryAppliesTwice)).map(|item| item.kept.outcome())
     }
 
-    /// Remembers a call that [`Self::find`] has not found.
+    /// Saves the outcome of a request that [`Self::find`] did not find. Evicts the oldest entry if the window
+    /// is full.
     pub(in crate::engine) fn remember(&mut self, call: u128, outcome: Outcome, now_ms: u64) {
         if self.items_max == 0 {
             return;

@@ -1,52 +1,58 @@
-//! PURE. An ordered map of the keys of one partition.
+//! An ordered map that is optimized for the keys of one partition.
 //!
-//! Keys are hashes, so they spread evenly, and the value of a key tells where it stands: in which sorted bucket, and about
-//! where in it. A look-up reads two or three cache lines, where a B-tree reads as many at each level. Scans, transfers and
-//! eviction need the order that a hash table lacks.
+//! Keys are uniformly distributed hashes, so a key's value predicts its sorted bucket and its approximate
+//! position in that bucket. A lookup reads two or three cache lines, whereas a B-tree reads that many at each
+//! level. A hash table would not provide the order that scans, transfers and eviction need.
 //!
-//! Of a key only the first two bytes can be chosen by who chooses ids. That makes buckets longer, by at most 65 536
-//! divided by the number of partitions, and no answer wrong.
+//! A client that chooses session IDs can control only the first two bytes of a key. That lengthens buckets by
+//! a factor of at most 65,536 divided by the partition count, and does not affect correctness.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use prefetch_index::prefetch_index;
 use sojourn_model::session::{Key, Partition};
 
-/// The mean length of buckets right after they were made. They are made anew at twice or a quarter of it.
+/// The average bucket length right after a rebuild. The map is rebuilt when the average doubles or falls to a
+/// quarter of this.
 const BUCKET_ENTRIES: usize = 8;
 
-/// The keys of a partition, by their first eight bytes.
+/// The range of keys that belong to a partition, expressed in terms of their first eight bytes.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::engine) struct KeyRange {
     first: u64,
-    /// How many leading bits they share.
+    /// The number of leading bits that all keys in the range share.
     prefix_bits: u32,
 }
 
 impl KeyRange {
-    /// The inverse of [`Key::partition`].
+    /// Returns the key range of `partition`, given the number of partitions. This is the inverse of
+    /// [`Key::partition`].
     pub(in crate::engine) fn of(partition: Partition, count: u32) -> Self {
         let is_global = partition == Partition::global(count);
         let (prefix, prefix_bits) = if is_global { (u16::MAX, 16) } else { (partition.0, count.ilog2()) };
         Self { first: u64::from(prefix).rotate_right(prefix_bits), prefix_bits }
     }
 
-    /// How far into the range a key is, in units of 2^-64. Keys outside it are at its ends.
+    /// Returns the relative position of `key` within the range, in units of 2^-64. Keys outside the range are
+    /// clamped to its ends.
     fn fraction(self, key: &Key) -> u64 {
         let leading = (u128::from_be_bytes(key.0) >> 64) as u64;
         leading.saturating_sub(self.first).min(u64::MAX >> self.prefix_bits) << self.prefix_bits
     }
 }
 
-/// Which of `count` equal parts a fraction is in, and how far into that part.
+/// Divides the interval from 0 to 1 into `count` equal parts. Returns the index of the part that contains
+/// `fraction`, and the relative position within that part. Fractions are in units of 2^-64.
 fn scale(fraction: u64, count: usize) -> (usize, u64) {
     let scaled = u128::from(fraction) * count as u128;
     ((scaled >> 64) as usize, scaled as u64)
 }
 
-/// See the module.
+/// An ordered map from a partition's keys to values, which finds keys by interpolation search.
 #[derive(Debug)]
 pub(super) struct KeyMap<V> {
     range: KeyRange,
-    /// At least one.
+    /// The sorted buckets, in key order. There is always at least one.
     buckets: Vec<Vec<(Key, V)>>,
     len: usize,
 }
@@ -69,7 +75,7 @@ impl<V> KeyMap<V> {
         Some(&mut self.buckets[bucket][at.ok()?].1)
     }
 
-    /// Has the CPU load the entries among which a key most likely is.
+    /// Prefetches the entries around the predicted position of `key` into the CPU cache.
     pub(super) fn prefetch(&self, key: &Key) {
         let (bucket, fraction) = scale(self.range.fraction(key), self.buckets.len());
         let entries = &self.buckets[bucket];
@@ -84,7 +90,8 @@ impl<V> KeyMap<V> {
         let (bucket, at) = self.search(&key);
         let bucket = &mut self.buckets[bucket];
         let at = at.unwrap_or_else(|at| {
-            // Spare room would be paid for by each session.
+            // Grow by exactly one entry, because spare capacity would add to the memory cost of every
+            // session.
             bucket.reserve_exact(1);
             bucket.insert(at, (key, value()));
             self.len += 1;
@@ -104,13 +111,13 @@ impl<V> KeyMap<V> {
         Some(value)
     }
 
-    /// The entries after a key, ascending.
+    /// Returns the entries whose keys are greater than `key`, in key order. `None` starts at the first entry.
     pub(super) fn after(&self, key: Option<Key>) -> impl Iterator<Item = &(Key, V)> {
         let (bucket, at) = self.place_after(key);
         self.buckets[bucket..].iter().flatten().skip(at)
     }
 
-    /// As [`Self::after`].
+    /// Returns the same entries as [`Self::iter_after`], with mutable values.
     pub(super) fn after_mut(&mut self, key: Option<Key>) -> impl Iterator<Item = (&Key, &mut V)> {
         let (bucket, at) = self.place_after(key);
         self.buckets[bucket..].iter_mut().flatten().skip(at).map(|(key, value)| (&*key, value))
@@ -121,10 +128,12 @@ impl<V> KeyMap<V> {
         (bucket, at.map_or_else(|at| at, |at| at + 1))
     }
 
-    /// The bucket of a key, and its place there as a binary search gives it.
+    /// Returns the index of the bucket for `key`, and the key's position in that bucket in the format of
+    /// `binary_search`.
     fn search(&self, key: &Key) -> (usize, Result<usize, usize>) {
         let (bucket, fraction) = scale(self.range.fraction(key), self.buckets.len());
         let entries = &self.buckets[bucket];
+        // An unusually long bucket means that the keys are skewed, and the linear search below would be slow.
         if entries.len() > 8 * BUCKET_ENTRIES {
             return (bucket, entries.binary_search_by(|(held, _)| held.cmp(key)));
         }

@@ -1,37 +1,39 @@
-//! What is known of a record, by memory and by the store.
+//! The results of looking up a record in the cache and in the store.
 
 use bytes::Bytes;
 use sojourn_model::session::Key;
 
 use super::deltas::Base;
 
-/// What memory knows of a record.
+/// The result of looking up a record in the cache.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::engine) enum Lookup {
-    /// Its state.
+    /// The record is cached, with this encoded state.
     Held(Bytes),
-    /// There is none, here or in the store.
+    /// The record exists neither in the cache nor in the store.
     Absent,
-    /// There was one, and the disk lost it: fetch the full state.
+    /// The record was lost on disk, and its full state must be fetched from a peer.
     Quarantined,
-    /// Ask the store; what it says holds until the record is evicted again after so many evictions.
+    /// The record must be read from the store. `evictions` is the current eviction count, which later shows
+    /// whether the read has become stale.
     Cold { evictions: u64 },
 }
 
-/// What the store holds of a record.
+/// The result of reading a record from the store.
 #[derive(Debug, Clone)]
 pub(in crate::engine) enum Stored {
-    /// Its state, checked; of a large one also how the store has it.
+    /// The record's validated state, and its delta state if the record is large.
     Record(Bytes, Option<Base>),
     Nothing,
-    /// Bytes that are no record.
+    /// The stored bytes are not a valid record.
     Corrupt,
 }
 
-/// What the store said about a record that was not in memory.
+/// A store read that was made after a cache miss.
 #[derive(Debug, Clone)]
 pub(in crate::engine) struct Loaded {
     pub(in crate::engine) key: Key,
     pub(in crate::engine) stored: Stored,
+    /// The partition's eviction count before the read started.
     pub(in crate::engine) evictions: u64,
 }

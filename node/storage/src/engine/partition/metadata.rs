@@ -1,13 +1,15 @@
-//! PURE. What a checkpoint stores for a partition as a whole.
+//! The metadata that a checkpoint stores for each partition, and its encoding.
 //!
-//! Version 1 (1 byte), version vectors, digest (its lower and its upper 64 bits as two numbers),
-//! number of records, 1 if the digest must be computed again (else 0), number and keys of partial
-//! records, writes that records hold ahead of the log. Numbers are LEB128.
+//! The first byte is the format version. Numbers are encoded as LEB128.
 //!
-//! Version 3 continues with the floors of retired origins and their last sequence numbers.
+//! - Version 1 contains the version vectors, the digest (low 64 bits, then high 64 bits), the record count, a
+//!   byte that is 1 if the digest must be rebuilt, the count and keys of the partial records, and the writes
+//!   that records contain ahead of the log.
+//! - Version 3 appends the floors of the retired origins, and their last sequence numbers.
+//! - Version 2 marks a released partition that is not yet cleared from the disk. It contains only a block
+//!   number. The partition's entries in earlier log blocks are obsolete.
 //!
-//! For a partition that was released and is not yet cleared from the disk: version 2 (1 byte), and
-//! the number of the first log block whose entries of the partition count.
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,24 +26,25 @@ const WITHOUT_RETIRED: u8 = 1;
 const RELEASED: u8 = 2;
 const VERSION: u8 = 3;
 
-/// A partition as the disk describes it.
+/// The state of a partition as it is recorded on disk.
 #[derive(Debug, PartialEq, Eq)]
 pub(in crate::engine) enum StoredPartition {
     Held(Box<Metadata>),
-    /// The partition was released, and the disk may still hold some of it (see `cleanup::release`).
+    /// The partition was released, and the disk may still contain some of its data (see `cleanup::release`).
     Released {
+        /// The partition's entries in log blocks before this one are obsolete.
         before_block: u64,
     },
 }
 
-/// The marker that stands for a released partition.
+/// Encodes the marker that replaces the metadata of a released partition.
 pub(in crate::engine) fn released(before_block: u64) -> Vec<u8> {
     let mut out = vec![RELEASED];
     put_number(&mut out, before_block);
     out
 }
 
-/// Written in one batch with the records that it describes.
+/// A partition's persistent metadata. It is written in the same batch as the records that it describes.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::engine) struct Metadata {
     pub(in crate::engine) vectors: Vectors,
@@ -75,10 +78,10 @@ impl Metadata {
         out
     }
 
-    /// Decodes what [`Self::encode`] or [`released`] wrote.
+    /// Decodes the output of [`Self::encode`] or [`encode_released_marker`].
     ///
     /// # Errors
-    /// [`Malformed`] if neither can have written these bytes.
+    /// Returns [`Malformed`] if the bytes are not in either format.
     pub(in crate::engine) fn decode(bytes: Vec<u8>) -> Result<StoredPartition, Malformed> {
         let mut reader = Reader::new(Bytes::from(bytes));
         let version = reader.byte()?;

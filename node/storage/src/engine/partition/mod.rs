@@ -1,8 +1,10 @@
-//! PURE. One partition in memory: its records, which log entries it has received, and in which
-//! blocks they are.
+//! The in-memory state of one partition: its cached records, the log entries that it has received, and the
+//! blocks that contain those entries.
 //!
-//! Records are kept encoded. A changed record is pinned until a checkpoint has written it to the
-//! store; any other may be evicted and read again.
+//! Records are cached in encoded form. A changed record is pinned until a checkpoint has written it to the
+//! store. Any other record can be evicted and loaded again.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 pub(super) mod ahead_of_log;
 mod cache;
@@ -48,55 +50,58 @@ use recount::Recount;
 use stored_keys::StoredKeys;
 use vectors::Vectors;
 
-/// A record of this length is hashed only once the digest is asked for.
+/// Records of at least this size are hashed lazily, when the digest is requested.
 const LONG_BYTES: usize = 4 << 10;
 
-/// One partition.
+/// The in-memory state of one partition.
 #[derive(Debug)]
 pub(super) struct PartitionState {
-    /// The cached records.
+    /// The record cache.
     slots: KeyMap<Slot>,
     slots_bytes: usize,
-    /// How many slots have a state. If there are more records than that, the store holds the
-    /// others.
+    /// The number of slots that contain a record. If the partition has more records than this, the rest are
+    /// only in the store.
     cached: u64,
-    /// Tells whether what was read from the store may be outdated.
+    /// Recent evictions, which show whether a record that was read from the store may be stale.
     evicted: Evicted,
     stored_keys: StoredKeys,
-    /// The last key that eviction has looked at.
+    /// The hand of the CLOCK eviction algorithm, which is the last key that it examined.
     hand: Option<Key>,
-    /// Records changed since the last checkpoint began: the slots that are [`Slot::dirty`].
+    /// The keys of the records that have changed since the last checkpoint began. Their slots have
+    /// [`CacheSlot::is_dirty`] set.
     dirty: Vec<Key>,
     dirty_bytes: usize,
     deltas: Deltas,
-    /// Records that the current checkpoint is writing to the store.
+    /// The keys of the records that the current checkpoint is writing to the store.
     flushing: Vec<Key>,
-    /// Records with writes that came in a peer's state. The log does not hold these, so only a
-    /// checkpoint makes them durable.
+    /// The keys of records that contain writes merged from a peer's state. Those writes are not in the log,
+    /// so only a checkpoint makes them durable.
     unlogged: BTreeSet<Key>,
     metadata_changed: bool,
+    /// The keys of records whose full state must be fetched from a peer.
     partial: BTreeSet<Key>,
-    /// Partial records that the disk may have lost, with the writes that the partition held when
-    /// that was noticed.
+    /// Partial records whose content may have been lost on disk. Each key maps to the writes that the
+    /// partition had received when the loss was detected.
     lost: BTreeMap<Key, VersionVector>,
     digest: PartitionDigest,
-    /// The slots that are [`Slot::unhashed`]. They are pinned, and a checkpoint begins by hashing them.
+    /// The keys of the slots that have [`CacheSlot::is_unhashed`] set. These slots are pinned, and a
+    /// checkpoint hashes them first.
     unhashed: Vec<Key>,
-    /// Only of the global partition.
+    /// The filter for logouts and policy changes. It is `None` except in the global partition.
     filter: Option<Arc<GlobalFilter>>,
-    /// Set while the digest is computed again. Until that is done, only the number of records in
-    /// `digest` is right.
+    /// The progress of a digest rebuild, if one is running. Until the rebuild finishes, only the record count
+    /// in `digest` is correct.
     recount: Option<Recount>,
     /// The oldest log block with an entry that the next checkpoint must cover.
     first_block: Option<u64>,
-    /// As `first_block`, for the checkpoint that is being written.
+    /// The oldest log block with an entry that the checkpoint in progress covers.
     flushing_block: Option<u64>,
     pub(super) vectors: Vectors,
     ahead_of_log: AheadOfLog,
     pub(super) index: Index,
     pub(super) window: Window,
-    /// The last number that this node had given to a write since its start when it released the
-    /// partition; 0 if it has not released it.
+    /// The last sequence number that this run had assigned when it released the partition, or 0 if it has not
+    /// released the partition.
     given: u64,
     leftovers: Option<released::Leftovers>,
 }
@@ -117,6 +122,8 @@ impl PartitionState {
             flushing: Vec::new(),
             unlogged: BTreeSet::new(),
             metadata_changed: false,
+            // The metadata does not say which partial records were lost on disk, so treat all of them as
+            // lost.
             lost: metadata.partial.iter().map(|key| (*key, seen.clone())).collect(),
             partial: metadata.partial,
             digest: metadata.digest,
@@ -138,7 +145,7 @@ impl PartitionState {
         }
     }
 
-    /// Makes this the global partition, before any record changes.
+    /// Marks this as the global partition, and returns its new filter. Call this before any record changes.
     pub(super) fn make_global(&mut self) -> Arc<GlobalFilter> {
         let filter = self.filter.insert(Arc::default());
         self.partial.iter().for_each(|key| filter.add_missing(key));
@@ -152,6 +159,7 @@ impl PartitionState {
         self.digest.records
     }
 
+    /// Returns the partition's digest, after adding the hashes that were postponed.
     pub(super) fn digest(&mut self) -> PartitionDigest {
         for key in std::mem::take(&mut self.unhashed) {
             let Some(slot) = self.slots.get_mut(&key) else { continue };
@@ -166,14 +174,16 @@ impl PartitionState {
         &self.partial
     }
 
-    /// The state of a record that is in memory, as each is that [`Self::look_up`] has just given.
+    /// Returns a record's state if it is cached, and marks it as recently used. A record that
+    /// [`Self::look_up`] has just returned is always cached.
     pub(super) fn cached(&mut self, key: &Key) -> Option<&Bytes> {
         let slot = self.slots.get_mut(key)?;
         slot.used = true;
         slot.state.as_ref()
     }
 
-    /// The state of a record, from memory or from what was just loaded.
+    /// Looks up a record in the cache. On a cache miss, uses and caches `loaded`, the result of an earlier
+    /// store read, unless that result may be stale.
     pub(super) fn look_up(&mut self, key: &Key, loaded: Option<&Loaded>) -> Lookup {
         if let Some(slot) = self.slots.get_mut(key) {
             slot.used = true;
@@ -185,8 +195,8 @@ impl PartitionState {
         if !self.is_cold() || !self.stored_keys.may_have(key) {
             return self.absent(key);
         }
-        // Since the store was read, the record may have changed, been checkpointed and been
-        // evicted. So what was read counts only if the record has not been evicted since.
+        // Since the store was read, the record may have been changed, checkpointed and evicted. The result of
+        // the read is therefore valid only if the record has not been evicted since.
         let is_current = |loaded: &&Loaded| {
             loaded.key == *key && !self.evicted.any_since(loaded.evictions, |evicted| evicted == key)
         };
@@ -197,8 +207,9 @@ impl PartitionState {
                 Lookup::Held(state.clone())
             }
             Some(Loaded { stored: Stored::Nothing, .. }) => {
-                // Remembered, or each look for what is not there (the policy of a namespace without one) would ask
-                // the disk. Not used yet, so that ids which somebody invents drive no session from memory.
+                // Cache the absence. Otherwise, every lookup of a missing record, such as the policy of a
+                // namespace that has none, would read the disk. The slot is not marked as used, so that
+                // lookups of made-up IDs do not evict real sessions.
                 self.insert(*key, Slot::default());
                 self.absent(key)
             }
@@ -210,13 +221,14 @@ impl PartitionState {
         }
     }
 
-    /// A key that is partial without a record is in quarantine.
+    /// Returns the lookup result for a key that has no record: quarantined if the key is marked as partial,
+    /// and absent otherwise.
     fn absent(&self, key: &Key) -> Lookup {
         if self.partial.contains(key) { Lookup::Quarantined } else { Lookup::Absent }
     }
 
-    /// Replaces a record, or removes it if `state` is none. `held` is the old state as
-    /// [`Self::look_up`] gave it; `is_partial` tells whether the new state is.
+    /// Replaces a record, or removes it if `state` is `None`. `old_state` must be the state that
+    /// [`Self::look_up`] returned. `is_partial` says whether the new state is partial.
     pub(super) fn replace(
         &mut self,
         key: Key,
@@ -231,7 +243,8 @@ impl PartitionState {
         }
         self.deltas.changed(&key, changed);
         debug_assert!(self.cached(&key) == held, "the old state differs from the cached state");
-        // A lost record stays partial until it is restored, whatever is merged meanwhile.
+        // A lost record stays partial until it is restored, regardless of what is merged into it in the
+        // meantime.
         if (is_partial || self.lost.contains_key(&key)) && state.is_some() {
             self.partial.insert(key);
         } else {
@@ -246,14 +259,16 @@ impl PartitionState {
         self.set(key, |_| state);
     }
 
-    /// Overwrites attributes of a record that is in memory; in place unless somebody else holds it.
+    /// Overwrites attributes of a cached record. The buffer is patched in place unless another reference to
+    /// it exists.
     pub(super) fn patch<'n>(&mut self, key: Key, patch: &Patch, names: impl Iterator<Item = &'n str>) {
         self.filter.iter().for_each(|filter| filter.changed(&key));
         self.deltas.overwritten(&key, names);
         self.set(key, |held| held.map(|held| patch.apply(held)));
     }
 
-    /// Makes the new state of a record of its old one, and keeps digest and sizes right.
+    /// Replaces a record's state with the result of `change`, marks the record as dirty, and updates the
+    /// digest and the size totals.
     fn set(&mut self, key: Key, change: impl FnOnce(Option<Bytes>) -> Option<Bytes>) {
         let slot = self.slots.get_or_insert_with(key, || {
             self.slots_bytes += SLOT_BYTES;
@@ -262,11 +277,14 @@ impl PartitionState {
         let (bytes_before, was_dirty, held) = (slot.bytes(), slot.dirty, slot.state.take());
         if let Some(held) = &held {
             self.cached -= 1;
+            // An unhashed record counts in the digest with a hash of 0 until `digest` adds its real hash.
             self.digest.remove_hash(if slot.unhashed { 0 } else { hash(&key, held) });
             self.recount.iter_mut().for_each(|recount| recount.replace(&key, Some(held), None));
         }
         *slot = Slot { state: change(held), pinned: true, dirty: true, used: true, ..*slot };
         if let Some(state) = &slot.state {
+            // Postpone hashing a record that is large or changes repeatedly, because only its final state
+            // needs a hash.
             if (was_dirty || state.len() >= LONG_BYTES) && !std::mem::replace(&mut slot.unhashed, true) {
                 self.unhashed.push(key);
             }
@@ -277,7 +295,7 @@ impl PartitionState {
         self.slots_bytes = self.slots_bytes + slot.bytes() - bytes_before;
         self.dirty_bytes += slot.bytes();
         if was_dirty {
-            // It counts already, as large as it was then.
+            // `dirty_bytes` already includes this record with its previous size.
             self.dirty_bytes = self.dirty_bytes.saturating_sub(bytes_before);
         } else {
             self.dirty.push(key);
@@ -285,12 +303,13 @@ impl PartitionState {
         self.metadata_changed = true;
     }
 
-    /// Begins to count which records there are.
+    /// Starts rebuilding the Bloom filter of stored keys.
     pub(super) fn begin_key_count(&mut self) {
         self.stored_keys.begin_count(self.digest.records);
     }
 
-    /// Counts the next of them.
+    /// Adds a page of scanned records to the stored-key filter that is being rebuilt, and to the global
+    /// filter if this partition has one.
     pub(super) fn count_keys(&mut self, records: &[(Key, Bytes)]) {
         self.stored_keys.count(records.iter().map(|(key, _)| key));
         if let Some(filter) = &self.filter {
@@ -298,18 +317,19 @@ impl PartitionState {
         }
     }
 
-    /// All are counted, by one pass over memory and store since the count began: the disk is asked for no others.
+    /// Activates the rebuilt filter, so that lookups of other keys skip the disk. Call this only after a full
+    /// scan of the cache and the store that started after `begin_filter_rebuild`.
     pub(super) fn end_key_count(&mut self) {
         self.stored_keys.end_count();
         self.filter.iter().for_each(|filter| filter.complete());
     }
 
-    /// Notes that a record has writes that are not in the log.
+    /// Marks a record as containing writes that are not in the log.
     pub(super) fn not_logged(&mut self, key: Key) {
         self.unlogged.insert(key);
     }
 
-    /// Whether any record has writes that are not in the log, and no checkpoint has synced them.
+    /// Returns whether any record contains writes that are neither in the log nor synced by a checkpoint.
     pub(super) fn has_unlogged(&self) -> bool {
         !self.unlogged.is_empty()
     }
@@ -318,13 +338,13 @@ impl PartitionState {
         self.unlogged.contains(key)
     }
 
-    /// Notes that a log block has an entry that the next checkpoint must cover.
+    /// Records that `block` contains an entry that the next checkpoint must cover.
     pub(super) fn logged(&mut self, block: u64) {
         self.first_block.get_or_insert(block);
         self.metadata_changed = true;
     }
 
-    /// Notes that the metadata has changed without a record.
+    /// Marks the metadata as changed, so that the next checkpoint writes it even if no record has changed.
     pub(super) fn touch_metadata(&mut self) {
         self.metadata_changed = true;
     }

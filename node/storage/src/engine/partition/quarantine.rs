@@ -1,4 +1,5 @@
-//! PURE. A record that the disk lost, and the digest that has lost it.
+//! Quarantines and restores records that were lost on disk, and tracks the resulting digest rebuild. This
+//! module is pure: it uses no clock, randomness or I/O.
 
 use std::time::Duration;
 
@@ -12,9 +13,10 @@ use super::deltas::Changed;
 use super::recount::Recount;
 
 impl PartitionState {
-    /// Removes a cold record that cannot be read, and with it the trust in the digest.
+    /// Removes an uncached record that is corrupt on disk, marks it as lost, and starts a digest rebuild.
     pub(super) fn quarantine(&mut self, key: Key) {
         self.digest.records = self.digest.records.saturating_sub(1);
+        // The lost state's hash is unknown and cannot be subtracted, so the digest must be rebuilt.
         self.recount = Some(Recount::default());
         self.partial.insert(key);
         self.filter.iter().for_each(|filter| filter.add_missing(&key));
@@ -24,7 +26,8 @@ impl PartitionState {
         self.set(key, |_| None);
     }
 
-    /// Takes note that what `vector` names of a record was not sent with the rest.
+    /// Marks a record as lost because the sender of a transfer did not have its full state. A copy can
+    /// restore the record only if it also covers `vector`.
     pub(in crate::engine) fn mark_missing(&mut self, key: Key, vector: &VersionVector) {
         let seen = self.vectors.seen();
         self.lost.entry(key).or_insert(seen).merge(vector.clone());
@@ -33,16 +36,19 @@ impl PartitionState {
         self.touch_metadata();
     }
 
-    /// A whole state was merged and changed nothing: the record is whole, unless it is lost.
+    /// Clears a record's partial mark after merging a full state changed nothing. A lost record stays
+    /// partial.
     pub(in crate::engine) fn mark_whole(&mut self, key: &Key) {
         if !self.lost.contains_key(key) && self.partial.remove(key) {
             self.touch_metadata();
         }
     }
 
-    /// Whether a state that holds all that `covered` names may take the place of the
-    /// record. One that was lost must come from who holds all that was lost with it:
-    /// nobody would send again what this node's vectors name.
+    /// Returns whether a peer's state, which contains all writes in `covered`, may restore the record. If so,
+    /// the record is no longer marked as lost.
+    ///
+    /// A lost record can be restored only by a peer that has all the lost writes. This node's version vector
+    /// already includes those writes, so no peer would resend them.
     pub(in crate::engine) fn may_restore(
         &mut self,
         key: &Key,
@@ -59,8 +65,8 @@ impl PartitionState {
         true
     }
 
-    /// True if `vector` names all that was lost with a record, also what the record held ahead of
-    /// its entries while these are waited for: it may have been its end.
+    /// Returns whether the record is lost and `vector` covers all writes that were lost with it. That
+    /// includes writes whose log entries are still awaited, because one of them may have ended the session.
     pub(in crate::engine) fn is_lost_within(
         &mut self,
         key: &Key,
@@ -73,19 +79,20 @@ impl PartitionState {
         covers(vector, &lost)
     }
 
-    /// Waits no longer for a record that was lost: it is over, so no peer gives it in full.
+    /// Stops waiting for a copy of a lost record. The session has ended, so no peer will send its full state.
     pub(in crate::engine) fn forgo(&mut self, key: Key) {
         if self.partial.contains(&key) && !sojourn_model::injected_bug!(OverIsWaitedFor) {
             self.replace(key, None, None, false, Changed::More);
         }
     }
 
-    /// How far the digest has been counted anew, if it must be.
+    /// Returns the progress of the digest rebuild, or `None` if no rebuild is needed.
     pub(in crate::engine) fn recount(&self) -> Option<&Recount> {
         self.recount.as_ref()
     }
 
-    /// Counts records that follow `after`, unless the count has begun anew meanwhile.
+    /// Adds the page of records that follows `after` to the digest rebuild. Ignores the page if the rebuild
+    /// has restarted in the meantime.
     pub(in crate::engine) fn recounted(
         &mut self,
         after: Option<Key>,
@@ -94,9 +101,11 @@ impl PartitionState {
     ) {
         let Some(recount) = self.recount.as_mut().filter(|recount| recount.upto() == after) else { return };
         if let Some(digest) = recount.count(records, end) {
-            // It has all records as they are, those that were not hashed yet included.
+            // The rebuilt digest already includes the unhashed records. Clear their flags, so that they are
+            // not added twice.
             self.digest();
-            // The number never went wrong, and a record not yet known to be lost still counts.
+            // Keep the record count. It was always correct, and it includes lost records that have not been
+            // detected yet.
             self.digest.digest = digest.digest;
             self.recount = None;
             self.metadata_changed = true;

@@ -1,4 +1,5 @@
-//! PURE. Sets of dots, kept as ranges of numbers for each origin.
+//! Sets of dots, stored as ranges of sequence numbers per origin. This module is pure: it uses no clock,
+//! randomness or I/O.
 
 use std::collections::BTreeMap;
 
@@ -6,16 +7,16 @@ use sojourn_model::session::{Dot, Origin};
 
 use crate::engine::codec::{Malformed, Reader, put_number, put_origin};
 
-/// For each origin the first and last number of its ranges. Between two ranges at least one number
-/// is missing.
+/// A set of dots, stored as inclusive ranges of sequence numbers per origin. Adjacent ranges are always
+/// merged.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Ranges {
+    /// Each origin's ranges, as a map from the first sequence number to the last.
     by_origin: BTreeMap<Origin, BTreeMap<u64, u64>>,
     count: usize,
 }
 
 impl Ranges {
-    /// How many ranges there are.
     pub(super) fn count(&self) -> usize {
         self.count
     }
@@ -24,7 +25,7 @@ impl Ranges {
         self.end_of(dot).is_some()
     }
 
-    /// The last number of the range that contains a dot.
+    /// Returns the last sequence number of the range that contains `dot`.
     pub(super) fn end_of(&self, dot: Dot) -> Option<u64> {
         self.range_of(dot).map(|(_, last)| last)
     }
@@ -34,21 +35,21 @@ impl Ranges {
         (dot.seq <= *last).then_some((*first, *last))
     }
 
-    /// The lowest range of each origin.
+    /// Returns each origin's lowest range as `(origin, first, last)`.
     pub(super) fn lowest(&self) -> impl Iterator<Item = (Origin, u64, u64)> {
         self.by_origin.iter().filter_map(|(origin, ranges)| {
             ranges.first_key_value().map(|(first, last)| (*origin, *first, *last))
         })
     }
 
-    /// The highest number of each origin.
+    /// Returns each origin's highest sequence number.
     pub(super) fn highest(&self) -> impl Iterator<Item = (Origin, u64)> {
         self.by_origin
             .iter()
             .filter_map(|(origin, ranges)| ranges.last_key_value().map(|(_, last)| (*origin, *last)))
     }
 
-    /// The lowest number of an origin that is in a range and not below `seq`.
+    /// Returns the lowest sequence number of `origin` in the set that is at least `seq`.
     pub(super) fn next_from(&self, origin: Origin, seq: u64) -> Option<u64> {
         if self.contains(Dot { origin, seq }) {
             return Some(seq);
@@ -60,7 +61,7 @@ impl Ranges {
         self.add_range(dot.origin, dot.seq, dot.seq);
     }
 
-    /// Adds `first` to `last`. None of these numbers may be in a range already.
+    /// Adds the range `first..=last`, which must not overlap any existing range.
     pub(super) fn add_range(&mut self, origin: Origin, mut first: u64, mut last: u64) {
         let ranges = self.by_origin.entry(origin).or_default();
         if let Some((before, end)) = ranges.range(..first).next_back().map(|(first, last)| (*first, *last))
@@ -78,7 +79,7 @@ impl Ranges {
         self.count += 1;
     }
 
-    /// Removes a dot; false if it was in no range.
+    /// Removes `dot`, and returns whether it was in the set.
     pub(super) fn remove(&mut self, dot: Dot) -> bool {
         let Some((first, last)) = self.range_of(dot) else { return false };
         self.remove_range(dot.origin, first);
@@ -101,8 +102,8 @@ impl Ranges {
         }
     }
 
-    /// Removes the ranges that follow `held` without a gap. Returns the last number that is
-    /// reached.
+    /// Removes the ranges of `origin` that continue the contiguous prefix ending at `prefix_end`. Returns the
+    /// new end of the prefix.
     pub(super) fn absorb(&mut self, origin: Origin, mut held: u64) -> u64 {
         while let Some((first, last)) = self.by_origin.get(&origin).and_then(BTreeMap::first_key_value) {
             let (first, last) = (*first, *last);
@@ -123,7 +124,7 @@ impl Ranges {
         }
     }
 
-    /// Removes all numbers of an origin up to `seq`.
+    /// Removes all sequence numbers of `origin` up to and including `seq`.
     pub(super) fn remove_up_to(&mut self, origin: Origin, seq: u64) {
         while let Some((first, last)) = self.by_origin.get(&origin).and_then(BTreeMap::first_key_value) {
             let (first, last) = (*first, *last);

@@ -1,14 +1,15 @@
-//! PURE. Computes a partition's digest again while its records change.
+//! Rebuilds a partition's digest incrementally while its records keep changing. This module is pure: it uses
+//! no clock, randomness or I/O.
 
 use bytes::Bytes;
 use sojourn_model::session::Key;
 
 use crate::engine::digest::PartitionDigest;
 
-/// The digest of the records up to a key, in their current state.
+/// A digest rebuild in progress, which covers the current state of all records up to `last_key`.
 ///
-/// Needed after the disk has lost a record: its hash is still in the old digest, and can only be
-/// subtracted by whoever knows the lost state.
+/// A rebuild is needed after a record is lost on disk. The old digest still includes that record's hash,
+/// which cannot be subtracted without the lost state.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::engine) struct Recount {
     upto: Option<Key>,
@@ -16,13 +17,13 @@ pub(in crate::engine) struct Recount {
 }
 
 impl Recount {
-    /// The last key that is counted.
+    /// Returns the last key that the rebuild covers, or `None` if it has not processed a page yet.
     pub(in crate::engine) fn upto(&self) -> Option<Key> {
         self.upto
     }
 
-    /// Takes a change of a record into account. A record that is not yet counted is counted later,
-    /// as it is then.
+    /// Applies a record's change to the partial digest. Records beyond `last_key` are ignored, because the
+    /// rebuild will read their latest state later.
     pub(in crate::engine) fn replace(&mut self, key: &Key, held: Option<&Bytes>, state: Option<&Bytes>) {
         if self.upto.is_none_or(|upto| *key > upto) {
             return;
@@ -35,8 +36,8 @@ impl Recount {
         }
     }
 
-    /// Counts the next records: all up to `end`, or all that are left. Returns the digest once all
-    /// records are counted.
+    /// Adds the next page, which contains the records up to `end`, or all remaining records if `end` is
+    /// `None`. Returns the finished digest after the last page.
     pub(in crate::engine) fn count(
         &mut self,
         records: &[(Key, Bytes)],

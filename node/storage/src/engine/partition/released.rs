@@ -1,4 +1,5 @@
-//! PURE. A partition that this node has released, until nothing of it is left on the disk.
+//! Tracks a partition that this node has released, until its data is deleted from the disk. This module is
+//! pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeSet;
 
@@ -9,27 +10,28 @@ use super::idempotency::Window;
 use super::metadata::Metadata;
 use super::{KeyRange, PartitionState};
 
-/// What of a released partition is still on the disk, beside records.
+/// The log blocks that still contain entries of a released partition.
 #[derive(Debug)]
 pub(in crate::engine) struct Leftovers {
-    /// Its entries are all in earlier log blocks than this one.
+    /// All of the partition's obsolete entries are in log blocks before this one.
     pub(in crate::engine) before_block: u64,
-    /// The blocks that hold some.
+    /// The numbers of the blocks that contain such entries.
     pub(in crate::engine) blocks: BTreeSet<u64>,
 }
 
 impl PartitionState {
-    /// Forgets all that is held, the version vector with the records: were the vector to
-    /// outlive them, no peer would send them again if a later layout gave the partition back,
-    /// and whoever asks would take this node for one that had them and found them over.
+    /// Drops all of the partition's in-memory state, including its version vector.
     ///
-    /// Of the writes of `origin`, this start of this node, the last number stays: no other
-    /// write may ever have one of them.
+    /// The vector must not outlive the records. If a later layout assigned the partition to this node again,
+    /// peers would not resend the records. Peers would also conclude that the missing sessions had ended.
+    ///
+    /// The last sequence number of `origin`, this node's current run, is kept so that no dot is reused.
     pub(in crate::engine) fn release(&mut self, origin: Origin, before_block: u64, window: Window) {
         let given =
             if sojourn_model::injected_bug!(ReleaseForgetsNumbers) { 0 } else { self.last_given(&origin) };
         let blocks = self.index.newest_blocks().collect();
-        // Goes on, so that nothing read from the disk before this is taken for newer.
+        // Advance the eviction count, so that store reads that started before the release are treated as
+        // stale.
         let (evictions, filter) = (self.evictions() + 1, self.filter.take());
         *self = Self::new(self.slots.range(), Metadata::default(), window);
         self.filter = filter.inspect(|filter| filter.all_changed());
@@ -37,41 +39,46 @@ impl PartitionState {
         self.leftovers = Some(Leftovers { before_block, blocks });
     }
 
-    /// After a start: the disk still holds something of a partition that was released.
+    /// Creates the startup state of a released partition that still has data on disk.
     pub(in crate::engine) fn released_before(range: KeyRange, window: Window, before_block: u64) -> Self {
         let leftovers = Leftovers { before_block, blocks: BTreeSet::new() };
         Self { leftovers: Some(leftovers), ..Self::new(range, Metadata::default(), window) }
     }
 
-    /// What is left of a released partition; none if it may be held.
+    /// Returns the cleanup that remains after a release, or `None` if the partition is ready to store data.
     pub(in crate::engine) fn leftovers(&self) -> Option<&Leftovers> {
         self.leftovers.as_ref()
     }
 
-    /// Whether a log block is one that holds only leftovers of the partition; notes it.
+    /// Returns whether `block` predates the partition's release. If so, adds the block to the pending
+    /// cleanup.
     pub(in crate::engine) fn is_left_in(&mut self, block: u64) -> bool {
         let leftovers = self.leftovers.as_mut().filter(|leftovers| block < leftovers.before_block);
         leftovers.map(|leftovers| leftovers.blocks.insert(block)).is_some()
     }
 
-    /// Nothing is left on the disk: from here on it may be held again.
+    /// Records that the released partition's data is deleted from the disk, so that the partition can store
+    /// data again.
     pub(in crate::engine) fn cleared(&mut self) {
         self.leftovers = None;
     }
 
-    /// Whether anything is held.
+    /// Returns whether the partition has any records or received writes, and is not being cleaned up after a
+    /// release.
     pub(in crate::engine) fn is_kept(&self) -> bool {
         let is_empty =
             self.digest.records == 0 && self.vectors.seen().dots.is_empty() && self.partial.is_empty();
         self.leftovers.is_none() && !is_empty
     }
 
-    /// The highest number that this start of this node has given to a write here.
+    /// Returns the highest sequence number that `local_origin`, this node's current run, has assigned in this
+    /// partition.
     pub(in crate::engine) fn last_given(&self, own: &Origin) -> u64 {
         self.given.max(self.vectors.contiguous().get(own))
     }
 
-    /// About how many bytes the records have; none if too few are in memory to tell.
+    /// Estimates the total size of the partition's records in bytes from the cached ones. Returns `None` if
+    /// there are records, but none is cached.
     pub(in crate::engine) fn record_bytes(&self) -> Option<u64> {
         if self.digest.records == 0 {
             return Some(0);

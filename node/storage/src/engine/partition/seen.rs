@@ -1,6 +1,7 @@
-//! PURE. Which writes a reader of the records may have seen, and whether a record has those that a
-//! causal token names. Records may hold writes ahead of the partition's version vector (see
-//! `ahead_of_log`).
+//! Computes the causal tokens for reads, and checks whether a record satisfies a causal token. Both account
+//! for writes that records contain ahead of the partition's version vector (see `ahead_of_log`).
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use std::time::Duration;
 
@@ -9,8 +10,8 @@ use sojourn_model::session::{Key, VersionVector};
 use super::PartitionState;
 
 impl PartitionState {
-    /// The highest writes that a reader of this record may have seen: those that the partition has
-    /// received, and those that the record holds ahead of them.
+    /// Returns a version vector that covers every write that a reader of this record may have seen. It
+    /// includes the writes that the record contains ahead of the log.
     pub(in crate::engine) fn seen_by_reader(
         &mut self,
         key: &Key,
@@ -21,14 +22,14 @@ impl PartitionState {
         seen
     }
 
-    /// The highest writes that may be in any of the records.
+    /// Returns a version vector that covers every write that any record in the partition may contain.
     pub(in crate::engine) fn seen_in_records(&self, now: Duration) -> VersionVector {
         let mut seen = self.vectors.seen();
         self.ahead_of_log.extend_all(&mut seen, self.vectors.contiguous(), now);
         seen
     }
 
-    /// True if a record has all its writes that `wanted` names.
+    /// Returns whether the record at `key` contains all of its writes that `required` covers.
     pub(in crate::engine) fn covers(&self, key: &Key, wanted: &VersionVector, now_ms: u64) -> bool {
         self.vectors.covers(wanted, now_ms)
             || self
@@ -37,8 +38,8 @@ impl PartitionState {
                 .is_some_and(|lacked| self.vectors.covers(&lacked, now_ms))
     }
 
-    /// Notes that a record was merged with a peer's state. `vectors` are the writes that are in
-    /// that state for certain, and the highest that may be in it.
+    /// Records that a peer's state was merged into a record. The first vector covers the writes that the
+    /// state definitely contains, and the second those that it may contain.
     pub(in crate::engine) fn merged_ahead(
         &mut self,
         key: Key,
@@ -48,8 +49,8 @@ impl PartitionState {
         self.ahead_of_log.note(key, vectors, self.vectors.contiguous(), now);
     }
 
-    /// Notes that records of a transfer are about to be merged. `seen` names the highest writes
-    /// that may be in them.
+    /// Records that the records of a transfer are about to be merged. `seen` covers all writes that they may
+    /// contain.
     pub(in crate::engine) fn transfer_arrives(&mut self, seen: &VersionVector, now: Duration) {
         self.ahead_of_log.note_transfer(seen, self.vectors.contiguous(), now);
     }

@@ -1,4 +1,5 @@
-//! PURE. What a checkpoint takes from a partition.
+//! Takes a snapshot of a partition's changes for a checkpoint, and updates the partition afterward. This
+//! module is pure: it uses no clock, randomness or I/O.
 
 use std::time::Duration;
 
@@ -9,26 +10,27 @@ use super::PartitionState;
 use super::deltas::{Base, Entries};
 use super::metadata::Metadata;
 
-/// What a checkpoint writes, all of it in one batch.
+/// The changed records and encoded metadata of one partition, which a checkpoint writes in a single batch.
 #[derive(Debug)]
 pub(in crate::engine) struct Snapshot {
     pub(in crate::engine) records: Vec<Taken>,
     pub(in crate::engine) metadata: Vec<u8>,
 }
 
-/// A record that has changed.
+/// A changed record in a checkpoint snapshot.
 #[derive(Debug)]
 pub(in crate::engine) struct Taken {
     pub(in crate::engine) key: Key,
-    /// None if it was removed.
+    /// The encoded record, or `None` if the record was removed.
     pub(in crate::engine) state: Option<Bytes>,
-    /// How the store has it, if it is large.
+    /// How the record differs from its full copy in the store. It is `None` if the store has no large copy of
+    /// the record.
     pub(in crate::engine) base: Option<Base>,
 }
 
 impl PartitionState {
-    /// Starts a checkpoint; none if there is nothing to write, one is under way, or the partition is
-    /// released and not yet cleared from the disk.
+    /// Starts a checkpoint and returns the data to write. Returns `None` if nothing has changed, a checkpoint
+    /// is already in progress, or the partition is being cleaned up after a release.
     pub(in crate::engine) fn start_checkpoint(
         &mut self,
         now: Duration,
@@ -50,6 +52,7 @@ impl PartitionState {
         let (slots, deltas) = (&mut self.slots, &mut self.deltas);
         let take = |key: &Key| {
             let state = slots.get_mut(key).and_then(|slot| {
+                // The slot stays pinned until `finish_checkpoint`, because the store still has the old state.
                 slot.dirty = false;
                 slot.state.clone()
             });
@@ -63,8 +66,8 @@ impl PartitionState {
         Some(Snapshot { records, metadata })
     }
 
-    /// Ends a checkpoint that is in the store: what has not changed since is no longer pinned. Of some records it has
-    /// written a delta.
+    /// Finishes a checkpoint that was written to the store, and unpins the records that have not changed
+    /// again. `deltas` lists the records that were written as deltas.
     pub(in crate::engine) fn finish_checkpoint(&mut self, deltas: Vec<(Key, Entries)>) {
         self.flushing_block = None;
         for (key, entries) in deltas {
@@ -73,7 +76,8 @@ impl PartitionState {
         for key in std::mem::take(&mut self.flushing) {
             let Some(slot) = self.slots.get_mut(&key).filter(|slot| !slot.dirty) else { continue };
             slot.pinned = false;
-            // Frees the reference count that the checkpoint's clone has allocated.
+            // Round-trip through `Vec` to free the reference count that `Bytes` allocated when the checkpoint
+            // cloned the state.
             if let Some(state) = slot.state.take_if(|state| state.is_unique()) {
                 slot.state = Some(Vec::from(state).into());
             }
@@ -83,12 +87,13 @@ impl PartitionState {
         }
     }
 
-    /// What a checkpoint has written is synced.
+    /// Clears the unlogged mark of each record that the synced checkpoint made durable. Records that have
+    /// changed again keep the mark.
     pub(in crate::engine) fn checkpoint_synced(&mut self) {
         self.unlogged.retain(|key| self.slots.get_mut(key).is_some_and(|slot| slot.dirty));
     }
 
-    /// The oldest log block that a restart would need for this partition.
+    /// Returns the oldest log block that crash recovery would need for this partition.
     pub(in crate::engine) fn needed_block(&self) -> Option<u64> {
         self.flushing_block.or(self.first_block)
     }

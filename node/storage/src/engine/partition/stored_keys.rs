@@ -1,26 +1,30 @@
-//! PURE. Which keys the store may hold a record of, in about ten bits a key. Most keys that are looked for and are not in
-//! memory are those of new sessions and users: for them the disk need not be asked.
+//! A Bloom filter of the keys in the store, which uses about ten bits per key.
+//!
+//! Most cache misses are for new sessions and principals, and the filter lets those lookups skip the disk.
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use sojourn_model::session::Key;
 
-/// Bits of a block, in words. All bits of a key are in one block, so that a look touches memory once.
+/// The size of a filter block in 64-bit words. All bits of a key are in one block, so a lookup accesses
+/// memory only once per layer.
 const WORDS: usize = 8;
-/// Keys of a full block.
+/// The average number of keys per block at which a layer is full.
 const BLOCK_KEYS: usize = 48;
 const BITS_A_KEY: u32 = 7;
-/// How much larger each layer is than the one before.
+/// The factor by which each layer is larger than the previous one.
 const GROWTH: usize = 4;
 
-/// The stored keys of a partition. A key that was removed stays until all are counted again.
+/// A Bloom filter of a partition's stored keys. A removed key stays in the filter until the next rebuild.
 #[derive(Debug)]
 pub(super) struct StoredKeys {
-    /// None: not known, since the disk had records at the start that are not counted yet.
+    /// The filter that answers lookups. It is `None` until the records that were on disk at startup have been
+    /// scanned.
     known: Option<Filter>,
-    /// What is being counted, with all that has come since the count began.
+    /// The filter that is being rebuilt. It also receives the keys that are added during the rebuild.
     counted: Option<Filter>,
 }
 
-/// A Bloom filter that grows by layers.
+/// A Bloom filter that grows by adding a larger layer whenever the last one is full.
 #[derive(Debug, Default)]
 struct Filter(Vec<Layer>);
 
@@ -31,35 +35,36 @@ struct Layer {
 }
 
 impl StoredKeys {
-    /// Of a store with so many records.
+    /// Creates the filter for a partition that has `records` records. Unless the partition is empty, the
+    /// filter rules out no keys before its first rebuild.
     pub(super) fn new(records: u64) -> Self {
         Self { known: (records == 0).then(Filter::default), counted: None }
     }
 
-    /// False if the store has no record of the key.
+    /// Returns whether the store may contain `key`. If this returns false, it definitely does not.
     pub(super) fn may_have(&self, key: &Key) -> bool {
         self.known.as_ref().is_none_or(|known| known.has(key))
     }
 
-    /// A record is made, and will be stored.
+    /// Adds the key of a newly created record.
     pub(super) fn add(&mut self, key: &Key) {
         self.known.iter_mut().chain(&mut self.counted).for_each(|filter| filter.add(key));
     }
 
-    /// Begins to count anew: about so many keys.
+    /// Starts rebuilding the filter, sized for about `records` keys.
     pub(super) fn begin_count(&mut self, records: u64) {
         let blocks = usize::try_from(records).unwrap_or_default() / BLOCK_KEYS + 1;
         self.counted = Some(Filter(vec![Layer::new(blocks + blocks / GROWTH)]));
     }
 
-    /// Counts keys of the store and of memory.
+    /// Adds scanned keys to the filter that is being rebuilt.
     pub(super) fn count<'a>(&mut self, keys: impl Iterator<Item = &'a Key>) {
         if let Some(counted) = &mut self.counted {
             keys.for_each(|key| counted.add(key));
         }
     }
 
-    /// All are counted.
+    /// Replaces the active filter with the rebuilt one. All keys must have been scanned.
     pub(super) fn end_count(&mut self) {
         self.known = self.counted.take().or(self.known.take());
     }
@@ -103,7 +108,8 @@ impl Layer {
         }
     }
 
-    /// A key is a keyed hash but for the first bytes, which name its partition: nothing must be hashed again.
+    /// Returns the block index for `key`, and the word index and mask of each of its bits. Apart from its
+    /// partition prefix, a key is already a keyed hash, so it is not hashed again.
     fn place(&self, key: &Key) -> (usize, impl Iterator<Item = (usize, u64)> + use<>) {
         let hash = u128::from_be_bytes(key.0);
         let (upper, lower) = ((hash >> 64) as u32 as usize, hash as u64);

@@ -1,19 +1,18 @@
-//! Keeps the memory of cached records within `cache_bytes_max`.
+//! Evicts cached records to keep their memory within `cache_bytes_max`.
 //!
-//! Only records that the store holds as they are can be evicted. Changed ones wait for their
-//! checkpoint.
+//! Only clean records can be evicted. A dirty record stays in memory until a checkpoint has written it.
 
 use std::sync::atomic::Ordering;
 
 use crate::engine::partition::{EVICTION_STEPS_MAX, PartitionState, SLOT_BYTES};
 use crate::engine::shared::{Cell, Shared};
 
-/// Partitions that one call evicts a record from.
+/// The maximum number of partitions from which one request tries to evict a record.
 const PARTITIONS_MAX: usize = 4;
 
 impl Shared {
-    /// Evicts a few records if the cache is too large: one from this partition, then from others.
-    /// Each call that adds a record does a share of the work; if that is not enough, a checkpoint
+    /// Evicts a few records if the cache is over its limit, starting with the partition in `cell`. Every
+    /// request that caches a record does this small share of the work. If that is not enough, a checkpoint
     /// does the rest.
     pub(in crate::engine) fn evict_from(&self, cell: &Cell) {
         let mut cell = cell;
@@ -24,17 +23,17 @@ impl Shared {
             self.with(cell, PartitionState::evict);
             cell = self.next_to_evict_from().unwrap_or(cell);
         }
-        // A little too much is left to the next calls. The database rewrites a page for one record as for many, so
-        // checkpoints that follow each other cost several times as much.
+        // Leave a small excess to later requests. The database rewrites a whole page even for one record, so
+        // back-to-back checkpoints would cost several times as much.
         let bytes_max = self.config.cache_bytes_max();
         if self.cache_bytes.load(Ordering::Relaxed).saturating_sub(bytes_max) > bytes_max / 32 {
             self.checkpoint_wanted.notify_one();
         }
     }
 
-    /// Evicts records until the cache is small enough, or nothing is left that can be evicted.
+    /// Evicts records until the cache is within its limit, or until no evictable record is left.
     pub(in crate::engine) fn evict(&self) {
-        // The clock hand may need two passes over all records to find those that were not used.
+        // The CLOCK algorithm may need two passes over all records to find those that were not used recently.
         let records = self.cache_bytes.load(Ordering::Relaxed) / SLOT_BYTES;
         let fruitless_max = 2 * (records / EVICTION_STEPS_MAX + 2 * self.cells.len());
         let mut fruitless = 0;

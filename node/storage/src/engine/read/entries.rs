@@ -1,7 +1,7 @@
-//! Reads the log entries that a peer lacks.
+//! Reads the log entries that a peer is missing.
 //!
-//! A block mixes the entries of many partitions and origins. So all ranges are read together in block order, and each
-//! block is read once however many of them it serves.
+//! A block contains entries of many partitions and origins. All requested ranges are therefore read together
+//! in block order, so that each block is read only once.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,48 +12,50 @@ use crate::engine::Engine;
 use crate::engine::log::{Block, LogEntry, Run, read_block};
 use crate::engine::shared::Shared;
 
-/// The most log blocks that are read for one page.
+/// The maximum number of log blocks that are read for one page.
 const BLOCKS_MAX: usize = 256;
 
-/// The entries of one origin in one partition with `after < seq <= until`.
+/// A range of one origin's entries in one partition, where `after < seq <= until`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogRange {
-    /// The partition.
+    /// The partition that the entries belong to.
     pub partition: Partition,
-    /// The writer.
+    /// The origin that wrote the entries.
     pub origin: Origin,
-    /// The last sequence number that is not wanted.
+    /// The sequence number just before the range (exclusive).
     pub after: u64,
-    /// The last sequence number that is wanted.
+    /// The last sequence number in the range (inclusive).
     pub until: u64,
 }
 
-/// A bounded part of some [`LogRange`]s.
+/// One size-limited page of entries from the requested [`LogRange`]s.
 #[derive(Debug, Default)]
 pub struct LogPage {
-    /// Ascending within each range, and without gaps except for entries that were rejected or skipped.
+    /// The entries, in ascending order within each range. Only rejected or skipped entries leave gaps.
     pub entries: Vec<LogEntry>,
-    /// For each range that has advanced, the sequence number up to which nothing is left to read.
+    /// For each range that made progress, the sequence number up to which it has been read.
     pub reached: BTreeMap<(Partition, Origin), u64>,
-    /// Partitions with a range whose next entry is in the records but no longer in the log.
+    /// The partitions in which a requested entry was applied to the records, but is no longer in the log.
     pub truncated: Vec<Partition>,
-    /// The page ended at its size limit.
+    /// Whether the page reached its size limit, so that more entries may remain.
     pub is_full: bool,
 }
 
-/// The state of one [`Engine::read_log`].
+/// The state of one [`Engine::read_log`] call.
 struct Reader<'a> {
     shared: &'a Shared,
     page: LogPage,
     bytes: usize,
-    /// By block, the next run of each unfinished range, and the end of that range.
+    /// The next run of each unfinished range, grouped by the block that contains it.
     next: BTreeMap<u64, Runs>,
 }
 
+/// For each partition and origin, the next run of entries and the last sequence number that was requested.
 type Runs = BTreeMap<(Partition, Origin), (Run, u64)>;
 
 impl Engine {
-    /// Reads about `bytes_max` of the ranges, oldest block first; at least one entry if there is any.
+    /// Reads about `bytes_max` bytes of entries from `ranges`, oldest block first. Returns at least one entry
+    /// if any is available.
     pub async fn read_log(&self, ranges: &[LogRange], bytes_max: usize) -> LogPage {
         let shared = &self.shared;
         let mut reader = Reader { shared, page: LogPage::default(), bytes: 0, next: BTreeMap::new() };
@@ -74,7 +76,8 @@ impl Engine {
 }
 
 impl Reader<'_> {
-    /// Finds the block in which a range continues.
+    /// Looks up the next run of a range in the log index, and queues it under its block. Reports the
+    /// partition as truncated if the log no longer has that run.
     fn plan(&mut self, LogRange { partition, origin, after, until }: LogRange) {
         let Some(cell) = self.shared.cell(partition) else { return self.page.truncated.push(partition) };
         let state = cell.state.lock();
@@ -93,13 +96,15 @@ impl Reader<'_> {
         }
     }
 
-    /// Copies the runs out of their block, and plans what follows them.
+    /// Copies the entries of `runs` from `block` into the page, and queues the next run of each unfinished
+    /// range.
     fn take(&mut self, block: Option<&Block>, mut runs: Runs, bytes_max: usize) {
         for entry in block.into_iter().flat_map(Block::entries) {
             let place = (entry.key.partition(self.shared.config.partition_count), entry.origin);
             let is_next = |(run, _): &&mut (Run, u64)| run.first == entry.seq && run.first <= run.last;
             let Some((run, _)) = runs.get_mut(&place).filter(is_next) else { continue };
             self.bytes += entry.bytes();
+            // Always accept the first entry, so that an entry larger than `bytes_max` cannot stall catch-up.
             if self.bytes > bytes_max && !self.page.entries.is_empty() {
                 self.page.is_full = true;
                 return;
@@ -110,7 +115,7 @@ impl Reader<'_> {
         }
         for ((partition, origin), (run, until)) in runs {
             if run.first <= run.last {
-                // The block was dropped or rewritten after the index was read.
+                // The block was deleted or rewritten after the index was read.
                 self.page.truncated.push(partition);
             } else if run.last < until {
                 self.plan(LogRange { partition, origin, after: run.last, until });
@@ -120,7 +125,7 @@ impl Reader<'_> {
 }
 
 impl Shared {
-    /// A log block, from memory or from disk; none if it is gone or cannot be read.
+    /// Returns a log block from memory or from disk, or `None` if it was deleted or cannot be read.
     pub(in crate::engine) async fn block(self: &Arc<Self>, number: u64) -> Option<Arc<Block>> {
         if let Some(block) = self.log.in_memory(number) {
             return Some(block);

@@ -1,4 +1,4 @@
-//! Reads what the log holds of one session.
+//! Reads one session's recent entries from the replication log.
 
 use sojourn_model::session::{Key, Partition};
 
@@ -6,11 +6,11 @@ use crate::engine::Engine;
 use crate::engine::log::{EntryView, LogEntry};
 use crate::engine::shared::Shared;
 
-/// How much of the log is searched, from its newest end, in bytes.
+/// The maximum number of log bytes to search, starting from the newest block.
 const JOURNAL_BYTES_MAX: usize = 16 << 20;
 
 impl Engine {
-    /// The entries of one session in the newest part of the log, in no particular order.
+    /// Returns a session's entries from the most recent log blocks, in no particular order.
     pub async fn journal(&self, key: Key) -> Vec<LogEntry> {
         let shared = &self.shared;
         let mut found = Vec::new();
@@ -24,7 +24,8 @@ impl Engine {
 }
 
 impl Shared {
-    /// The newest log blocks with entries of a partition.
+    /// Returns the numbers of the newest log blocks that contain entries of `partition`, up to the search
+    /// limit.
     fn newest_blocks(&self, partition: Partition) -> Vec<u64> {
         let blocks_max = JOURNAL_BYTES_MAX / self.config.block_bytes_max;
         let Some(cell) = self.cell(partition) else { return Vec::new() };

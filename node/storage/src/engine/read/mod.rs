@@ -1,4 +1,4 @@
-//! Reading: records, what a partition holds as a whole, and the log.
+//! The engine's read path: records, partition summaries and log entries.
 
 mod cache;
 mod entries;

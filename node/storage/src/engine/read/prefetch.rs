@@ -1,5 +1,7 @@
-//! Has the CPU load what several calls need, before the first one is made. A call follows a chain of pointers, each to
-//! memory that is rarely in the CPU's cache. One link of all chains is followed at a time, so that the waits overlap.
+//! Prefetches the memory that a batch of requests needs into the CPU cache.
+//!
+//! Each request follows a chain of pointers, and most of them miss the CPU cache. This module advances all
+//! chains one pointer at a time, so that the cache misses overlap.
 
 use prefetch_index::prefetch_index;
 use smallvec::SmallVec;
@@ -7,27 +9,32 @@ use sojourn_model::session::Key;
 
 use crate::engine::Engine;
 
-/// How many calls are best prepared together. Their partitions are locked meanwhile, so more would hinder other threads.
+/// The number of requests to prefetch together. Their partitions stay locked during the prefetch, so a larger
+/// batch would delay other threads.
 pub const PREFETCH_CALLS: usize = 8;
 
 const CACHE_LINE_BYTES: usize = 64;
-/// The CPU finds the rest of a longer record by itself.
+/// The number of bytes to prefetch from the start of a record. The hardware prefetcher loads the rest of a
+/// longer record.
 const RECORD_BYTES_MAX: usize = 1 << 10;
 
 impl Engine {
-    /// The first link: the lock of a key's partition. A hint, as [`Self::prefetch`] is.
+    /// Prefetches the lock of the key's partition, which is the first step before [`Self::prefetch`]. This is
+    /// only a performance hint.
     pub fn prefetch_partition(&self, key: &Key) {
         prefetch_index(&self.shared.cells, key.partition(self.shared.config.partition_count).0.into());
     }
 
-    /// The other links, for keys and whether they will be written. A hint, which waits for no lock and changes no answer.
+    /// Prefetches the cache slots and records for a batch of requests. Each item is a key and whether the
+    /// request will write it. This is only a performance hint: it never waits for a lock, and does not affect
+    /// any result.
     pub fn prefetch(&self, calls: impl Iterator<Item = (Key, bool)>) {
         let (shared, origin) = (&self.shared, self.origin());
         let lock = |(key, is_written): (Key, bool)| {
             let cell = shared.cell(key.partition(shared.config.partition_count))?;
             Some((cell.state.try_lock()?, key, is_written))
         };
-        // All locks first, so that no atomic operation stands between the loads that are to overlap.
+        // Take all locks first, so that no atomic operation separates the loads that should overlap.
         let mut locked: SmallVec<[_; PREFETCH_CALLS]> = calls.filter_map(lock).collect();
         for (partition, key, _) in &locked {
             partition.prefetch_slot(key);

@@ -1,4 +1,4 @@
-//! Reads one record.
+//! Reads a single record from memory or from the store.
 
 use bytes::Bytes;
 use sojourn_model::session::{Key, VersionVector};
@@ -9,26 +9,29 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::{Loaded, Lookup, PartitionState};
 use crate::engine::shared::Shared;
 
-/// A record as it is held.
+/// A record's encoded state, with the version vector for its causal token.
 #[derive(Debug, Clone)]
 pub struct Record {
-    /// Its encoded state. The session may have expired or ended: judge that with a `SessionView`.
+    /// The encoded session. It may have expired or been revoked, so check it with a `SessionView`.
     pub state: Bytes,
-    /// The highest writes that a reader of this record may have seen: those of its partition, and
-    /// those that the record holds ahead of it. The source of a causal token.
+    /// The highest writes that a reader of this record may have seen, from which a causal token is built.
+    /// This covers the partition's writes, and any writes that the record received ahead of the log.
     pub vector: VersionVector,
 }
 
 impl Engine {
-    /// Reads one record: a lock and a reference if it is in memory, the store otherwise.
+    /// Reads a record from the cache, or from the store on a cache miss. A cache hit costs only a lock and a
+    /// reference count increment.
     ///
     /// # Errors
-    /// [`StepError::Partial`] if the record was lost by this node's disk and must be fetched,
-    /// [`EngineError::Store`] if the record is cold and the disk fails.
+    /// Returns [`StepError::Partial`] if the record was lost on disk and must be fetched from a peer. Returns
+    /// [`EngineError::Store`] if the record is not cached and the disk fails.
     pub async fn read(&self, key: Key) -> Result<Option<Record>, EngineError> {
         let shared = &self.shared;
         let (_, cell) = shared.cell_of(&key)?;
         let mut loaded: Option<Loaded> = None;
+        // The lock is not held during a store read, so look the record up again afterward. If it was evicted
+        // in the meantime, the loaded state may be stale and is read again.
         loop {
             let (found, vector) = shared.with(cell, |state| {
                 (state.look_up(&key, loaded.as_ref()), shared.seen_by_reader(state, &key))
@@ -47,7 +50,7 @@ impl Engine {
         }
     }
 
-    /// As [`Self::try_read`], the encoded state alone.
+    /// Returns a record's encoded state like [`Self::try_read`], but without computing a version vector.
     pub fn try_state(&self, key: Key) -> Option<Option<Bytes>> {
         let (_, cell) = self.shared.cell_of(&key).ok()?;
         match self.shared.with(cell, |state| state.look_up(&key, None)) {
@@ -57,9 +60,11 @@ impl Engine {
         }
     }
 
-    /// Calls `inspect` with a record, or with `None` if the key has none, without taking a reference to it. Returns `None`
-    /// if the store must be read first. `inspect` runs under the partition's lock and may read the global partition:
-    /// nobody waits for another partition while holding the lock of that one.
+    /// Calls `inspect` with the record's bytes, or with `None` if the record does not exist, without cloning
+    /// them. Returns `None` if the record must first be read from the store or fetched from a peer.
+    ///
+    /// `inspect` runs under the partition's lock. It may read the global partition without risking a
+    /// deadlock, because no code waits for another partition while it holds the global partition's lock.
     pub fn try_inspect<T>(&self, key: Key, inspect: impl FnOnce(Option<&Bytes>) -> T) -> Option<T> {
         let (_, cell) = self.shared.cell_of(&key).ok()?;
         let mut state = cell.state.lock();
@@ -69,7 +74,8 @@ impl Engine {
         matches!(state.look_up(&key, None), Lookup::Absent).then(|| inspect(None))
     }
 
-    /// Reads one record if memory can answer. `None`: call [`Self::read`] instead.
+    /// Reads a record without waiting for the disk. Returns `Some(None)` if the record does not exist, and
+    /// `None` if the caller must use [`Self::read`] instead.
     #[must_use]
     pub fn try_read(&self, key: Key) -> Option<Option<Record>> {
         let shared = &self.shared;
@@ -85,7 +91,7 @@ impl Engine {
 }
 
 impl Shared {
-    /// The highest writes that a reader of a record may have seen.
+    /// Returns the highest writes that a reader of the record may have seen, for use in a causal token.
     pub(in crate::engine) fn seen_by_reader(
         &self,
         partition: &mut PartitionState,

@@ -1,4 +1,4 @@
-//! Reads the records of a partition in key order, from memory and from the store.
+//! Scans a partition's records in key order, combining the cache and the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,24 +14,24 @@ use crate::engine::shared::{Shared, no_partition};
 use crate::store::keys::{RecordKey, StoreKey};
 use crate::store::{StoreError, Tree};
 
-/// Records in key order.
+/// Keys and their encoded states, in key order.
 type Page = Vec<(Key, Bytes)>;
 
-/// What the store has of a page.
+/// One page of records as read from the store, before the cached records are merged in.
 #[derive(Default)]
 struct StoredPage {
     records: Page,
     corrupt: Vec<Key>,
-    /// The last key that was looked at; none at the end of the partition.
+    /// The last key that was scanned, or `None` if the scan reached the end of the partition.
     end: Option<Key>,
 }
 
 impl Engine {
-    /// Records of a partition after a key, ascending by key; fewer than `items_max` only at the
-    /// end.
+    /// Returns up to `items_max` of a partition's records that follow the key `after`, in key order. Returns
+    /// fewer only at the end of the partition.
     ///
     /// # Errors
-    /// [`EngineError::Store`] if the disk fails.
+    /// Returns [`EngineError::Store`] if the disk fails.
     pub async fn scan(
         &self,
         partition: Partition,
@@ -55,7 +55,8 @@ impl Shared {
             let page = self.page(partition, from, items_max, |_, _, _| {});
             let (page, end) = page.await?;
             records.extend(page);
-            // A page may be short because records in it were removed.
+            // A short page does not mean the end of the partition, because some of its records may have been
+            // deleted.
             let Some(end) = end.filter(|_| records.len() < items_max) else { break };
             from = Some(end);
         }
@@ -63,10 +64,12 @@ impl Shared {
         Ok(records)
     }
 
-    /// One page: all records after a key, up to and including the returned end key; without an end
-    /// key, up to the end of the partition. It has at most `items_max` records of the store and as
-    /// many of memory. `use_page` is called with it under the partition's
-    /// lock, when no record of the page can change.
+    /// Reads one page of the records that follow `after`. Returns them with the last key that the page
+    /// covers, or with `None` if the page reaches the end of the partition.
+    ///
+    /// The page has at most `items_max` records from the store, and at most as many from the cache.
+    /// `use_page` is called with the page under the partition's lock, so no record can change during that
+    /// call.
     pub(in crate::engine) async fn page(
         self: &Arc<Self>,
         partition: Partition,
@@ -88,24 +91,28 @@ impl Shared {
             let mut found: BTreeMap<Key, Option<Bytes>> =
                 records.into_iter().map(|(key, state)| (key, Some(state))).collect();
             let page = self.with(cell, |state| {
-                // A record that was changed, checkpointed and evicted since the store was read is
-                // newer in the store than in this page, and memory does not say so. Read the page
-                // again.
+                // Read the page again if a record in its range may have been evicted since the store read.
+                // That record could have been changed and checkpointed, which would make this page stale.
                 if state.may_be_evicted(after, end, evictions) {
                     return None;
                 }
-                // Quarantines corrupt records now. If no peer holds such a record any more, nobody
-                // asks for it, and it would be counted for ever.
+                // Quarantine corrupt records now. If no peer still has such a record, nothing would ever read
+                // it, and it would stay in the record count permanently.
                 for key in corrupt {
                     let loaded = Loaded { key, stored: Stored::Corrupt, evictions };
                     state.look_up(&key, Some(&loaded));
                 }
                 let cached = state.cached_after(after);
                 let cached = cached.take_while(|(key, _)| end.is_none_or(|end| *key <= end));
-                // Memory may hold far more than a page, and all calls of the partition wait meanwhile.
+                // Limit the work under the lock. The cache may have far more than a page, and all requests to
+                // the partition wait for this lock.
                 let cached: Vec<_> = cached.take(items_max).collect();
+                // If the cached records fill the page, end it at the last of them, so that no later cached
+                // record is skipped.
                 let end =
                     cached.last().filter(|_| cached.len() >= items_max).map_or(end, |(key, _)| Some(*key));
+                // Cached states override stored ones. A cached `None` is a deletion, and hides the stored
+                // record.
                 found.extend(cached);
                 found.retain(|key, _| end.is_none_or(|end| *key <= end));
                 let live: Vec<_> = found.into_iter().filter_map(|(key, state)| Some((key, state?))).collect();
@@ -118,7 +125,7 @@ impl Shared {
         }
     }
 
-    /// The next records in the store. Waits for the disk.
+    /// Reads the next page of records from the store, blocking on disk I/O.
     fn stored_page(
         &self,
         partition: Partition,
@@ -139,11 +146,11 @@ impl Shared {
         for (place, state) in found {
             let key = RecordKey::decode(&place)?.key;
             let stored = match state {
-                // Nothing lies beside a small one.
+                // A small record never has a delta, so skip that read.
                 Some(state) if state.len() < self.config.base_bytes_min => Stored::Record(state.into(), None),
                 Some(state) => self.scanned_record(key, state.into())?,
-                // Reading the record by itself reports the damage, and has the record fetched from
-                // peers.
+                // The value is unreadable. Reading the record individually reports the corruption, so that it
+                // is fetched from peers.
                 None => self.stored_record(key)?,
             };
             match stored {

@@ -1,4 +1,4 @@
-//! What a partition holds as a whole: its version vectors and its digest, which replicas compare.
+//! Returns the partition summaries that replicas compare: version vectors, record counts and digests.
 
 use sojourn_model::session::{Origin, Partition, Retired, VersionVector};
 
@@ -6,9 +6,9 @@ use crate::engine::Engine;
 use crate::engine::digest::PartitionDigest;
 
 impl Engine {
-    /// The version vector that peers are told: for each origin the number up to which the partition
-    /// holds everything. It stops before an entry that was refused a short while ago, so that a
-    /// peer sends it again.
+    /// Returns the version vector that this node advertises to peers for a partition. For each origin, it has
+    /// the sequence number up to which all entries were received. It stops before a recently rejected entry,
+    /// so that a peer resends that entry.
     #[must_use]
     pub fn vector(&self, partition: Partition) -> VersionVector {
         self.shared.cell(partition).map_or_else(VersionVector::new, |cell| {
@@ -16,15 +16,15 @@ impl Engine {
         })
     }
 
-    /// How many of the entries that `wanted` names are not in [`Self::vector`].
+    /// Returns how many of the entries in `wanted` are not covered by [`Self::vector`].
     #[must_use]
     pub fn lacking(&self, partition: Partition, wanted: &VersionVector) -> u64 {
         let Some(cell) = self.shared.cell(partition) else { return 0 };
         cell.state.lock().vectors.lacking(wanted, || self.shared.env.clock.wall_ms())
     }
 
-    /// For each origin the number up to which a partition holds everything, except for entries that
-    /// were refused or skipped; and the retired origins, which that vector omits.
+    /// Returns the partition's contiguous version vector, and the retired origins that it omits. Unlike the
+    /// advertised vector, it counts all rejected and skipped entries as received.
     #[must_use]
     pub fn held(&self, partition: Partition) -> (VersionVector, Retired) {
         self.shared.cell(partition).map_or_else(Default::default, |cell| {
@@ -35,15 +35,15 @@ impl Engine {
         })
     }
 
-    /// The highest number that a partition holds of each origin, whether or not entries before it
-    /// are missing.
+    /// Returns the highest sequence number that a partition has received from each origin, even if earlier
+    /// entries are missing.
     #[must_use]
     pub fn seen(&self, partition: Partition) -> VersionVector {
         self.shared.cell(partition).map_or_else(VersionVector::new, |cell| cell.state.lock().vectors.seen())
     }
 
-    /// The highest writes that may be in any record of a partition. Records may hold writes whose
-    /// log entries have not arrived yet.
+    /// Returns the highest writes that any record of a partition may contain. This includes writes whose log
+    /// entries have not arrived yet.
     #[must_use]
     pub fn seen_in_records(&self, partition: Partition) -> VersionVector {
         let now = self.shared.env.clock.monotonic();
@@ -52,13 +52,14 @@ impl Engine {
             .map_or_else(VersionVector::new, |cell| cell.state.lock().seen_in_records(now))
     }
 
-    /// How many records a partition has.
+    /// Returns the number of records in a partition.
     #[must_use]
     pub fn records(&self, partition: Partition) -> u64 {
         self.shared.cell(partition).map_or(0, |cell| cell.state.lock().records())
     }
 
-    /// The incremental digest of a partition; equal replicas have equal ones.
+    /// Returns a partition's digest, which is updated incrementally. Replicas with the same records have the
+    /// same digest.
     #[must_use]
     pub fn digest(&self, partition: Partition) -> PartitionDigest {
         self.shared.cell(partition).map_or_else(PartitionDigest::default, |cell| cell.state.lock().digest())

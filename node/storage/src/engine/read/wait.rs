@@ -1,4 +1,4 @@
-//! Waits until this replica has what a causal token names.
+//! Waits until this replica has the writes in a causal token.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use crate::engine::Engine;
 use crate::engine::error::NotYet;
 
 impl Engine {
-    /// Waits until a record holds all its writes that `wanted` names: because its partition has
-    /// received everything that `wanted` names, or because the record itself was merged with a
-    /// state that has them.
+    /// Waits until the record for `key` contains all of its writes that `wanted` covers. That happens when
+    /// the partition has received all of `wanted`, or when a state with those writes is merged into the
+    /// record.
     ///
     /// # Errors
-    /// [`NotYet`] if it does not within `timeout`.
+    /// Returns [`NotYet`] if the writes do not arrive within `timeout`.
     pub async fn wait_for(&self, key: &Key, wanted: &VersionVector, timeout: Duration) -> Result<(), NotYet> {
         let (_, cell) = self.shared.cell_of(key).map_err(|_| NotYet)?;
         let is_there = || cell.state.lock().covers(key, wanted, self.shared.env.clock.wall_ms());
@@ -21,7 +21,7 @@ impl Engine {
             loop {
                 let advanced = cell.advanced.notified();
                 tokio::pin!(advanced);
-                // Registered before the look, so that no advance in between is missed.
+                // Register before checking, so that a vector advance in between is not missed.
                 advanced.as_mut().enable();
                 if is_there() {
                     return;

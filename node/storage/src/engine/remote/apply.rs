@@ -1,10 +1,10 @@
-//! Merges log entries of other replicas.
+//! Validates and merges log entries from other replicas.
 //!
-//! A refused entry changes no record, is never logged, confirmed, passed on or served. Still the
-//! version vector counts it as received, once its origin and number are valid. Otherwise peers
-//! would send every later write of that origin again for ever, and causal tokens that name those
-//! writes would wait in vain. The refused dot is remembered, so that an intact copy of the entry
-//! from another peer is still taken, and the full state of its session is requested.
+//! A rejected entry changes no record, and is never logged, confirmed, forwarded or served. If its origin and
+//! sequence number are valid, the version vector still counts it as received. Otherwise, peers would keep
+//! resending every later write of that origin, and causal tokens that include those writes would never be
+//! satisfied. The engine remembers the rejected dot, so that it can still accept an intact copy from another
+//! peer. It also requests the session's full state.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,34 +20,35 @@ use crate::engine::partition::vectors::Added;
 use crate::engine::partition::{Loaded, PartitionState};
 use crate::engine::shared::{Cell, Shared};
 
-/// A remote entry that was refused. No record has changed; do not pass it on.
+/// A remote entry that failed validation. It changed no record, and must not be forwarded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refused {
-    /// The entry's partition.
+    /// The partition that the entry belongs to.
     pub partition: Partition,
-    /// The entry's dot.
+    /// The ID of the rejected write.
     pub dot: Dot,
-    /// Why, for the log.
+    /// The reason for the rejection, for log messages.
     pub reason: String,
 }
 
-/// What has become of remote entries.
+/// The result of applying a batch of remote entries.
 #[derive(Debug, Default)]
 pub struct Applied {
-    /// Entries that are held now: new ones and those held before. Confirm these.
+    /// The entries that this replica now has, both new ones and duplicates. The caller should confirm them.
     pub present: Vec<(Partition, Dot)>,
-    /// The new ones, in the order given: pass these on.
+    /// The newly applied entries, in input order. The caller should forward them.
     pub new: Vec<Arc<LogEntry>>,
-    /// Malformed or invalid entries.
+    /// The entries that were rejected as malformed or invalid.
     pub refused: Vec<Refused>,
-    /// How many entries are stamped too far ahead. The engine applies them by itself once they are
-    /// due; confirm them then, not now.
+    /// The number of entries that were deferred because their timestamps are too far in the future. The
+    /// engine applies them once they are due, and they must not be confirmed before then.
     pub held: usize,
-    /// How many entries found no room here; gossip brings them again.
+    /// The number of entries that were dropped, for example because a buffer was full. Gossip delivers them
+    /// again.
     pub dropped: usize,
 }
 
-/// What has become of one entry.
+/// The result of one attempt to apply a remote entry.
 enum Outcome {
     New(Arc<LogEntry>),
     Known,
@@ -63,19 +64,19 @@ enum Outcome {
 }
 
 impl Engine {
-    /// Merges remote entries. They may come in any order, repeatedly, and with others missing.
+    /// Merges log entries from other replicas. Entries may be out of order, duplicated or have gaps.
     ///
     /// # Errors
-    /// [`EngineError::NotReady`] or [`EngineError::Store`] if the disk fails; entries before that
-    /// one are applied, and applying all again is harmless.
+    /// Returns [`EngineError::NotReady`] or [`EngineError::Store`] if the disk fails. The entries before the
+    /// failure stay applied, and it is safe to retry the whole batch.
     pub async fn apply(&self, entries: Vec<LogEntry>) -> Result<Applied, EngineError> {
         self.shared.apply(entries).await
     }
 
-    /// Waits until everything appended to the log so far survives a power loss.
+    /// Waits until every entry appended to the log so far is synced to disk.
     ///
     /// # Errors
-    /// [`EngineError::NotReady`] if a sync failed or the engine stopped.
+    /// Returns [`EngineError::NotReady`] if a sync failed or the engine has stopped.
     pub async fn synced(&self) -> Result<(), EngineError> {
         match self.shared.log.newest() {
             Some(block) => self.shared.log.synced(block).await,
@@ -102,6 +103,8 @@ impl Shared {
                 }
                 Outcome::Known => applied.present.push((partition, dot)),
                 Outcome::Refused(reason) => {
+                    // A rejected entry can advance the version vector without reaching the log, so wake
+                    // everything that waits on the vector.
                     cell.advanced.notify_waiters();
                     self.jumped();
                     applied.refused.push(Refused { partition, dot, reason });
@@ -142,16 +145,16 @@ impl Shared {
         loaded: Option<&Loaded>,
     ) -> Result<Outcome, EngineError> {
         let dot = entry.dot();
-        // An entry of a retired origin is a late duplicate, or comes from a node that started from an old snapshot. In
-        // that case it is not stored here, so it must not be confirmed.
+        // An entry of a retired origin is either a late duplicate, or comes from a node that started from an
+        // old snapshot. In the second case it is not stored here, so it must not be confirmed.
         if partition.leftovers().is_some() || partition.vectors.retired().contains(dot.origin) {
             return Ok(Outcome::Dropped);
         }
         if partition.vectors.contains(dot) {
             return Ok(Outcome::Known);
         }
-        // This node's own writes come back from peers if it released the partition and got it back.
-        // Any other entry with its origin is forged.
+        // This node's own writes come back from peers if it released the partition and was assigned it again.
+        // An entry with its origin and a sequence number that it never assigned is forged.
         let is_invented = dot.origin == self.origin() && dot.seq > partition.last_given(&dot.origin);
         if dot.seq == 0 || is_invented || dot.origin.replica.0 == 0 {
             return Ok(Outcome::Refused("the entry has an invalid origin or sequence number".into()));
@@ -169,6 +172,8 @@ impl Shared {
         let now_ms = self.env.clock.wall_ms();
         let hlc = newest_hlc(&fragment);
         if self.clock.lock().observe(hlc, now_ms, self.config.clock_offset_max_ms).is_err() {
+            // The upper 48 bits of a timestamp are wall clock milliseconds. The entry is due once they are
+            // within the allowed clock offset.
             let due_ms = (hlc >> 16).saturating_sub(self.config.clock_offset_max_ms);
             return Ok(Outcome::Deferred { due_ms });
         }
@@ -179,7 +184,7 @@ impl Shared {
         }
         let change = match self.merge_into(partition, entry.key, fragment, loaded, now_ms) {
             Ok(Merged::Cold { evictions }) => return Ok(Outcome::Cold { evictions }),
-            // An entry that changes nothing is logged all the same, or its origin's numbers would
+            // Log the entry even though it changes nothing. Otherwise, its origin's sequence numbers would
             // have a gap.
             Ok(Merged::Unchanged | Merged::TooLate) => None,
             Ok(Merged::Changed(change)) => Some(change),
@@ -192,7 +197,8 @@ impl Shared {
         })
     }
 
-    /// Appends an entry to the log; only then `apply` changes its record.
+    /// Appends an entry to the log, and then calls `apply` to change its record. If the append fails, the
+    /// record is unchanged.
     fn log_entry(
         &self,
         partition: &mut PartitionState,
@@ -224,11 +230,12 @@ impl Shared {
         self.counters.refused_entries.fetch_add(1, Ordering::Relaxed);
         partition.vectors.refuse(entry.dot(), self.env.clock.wall_ms());
         partition.touch_metadata();
+        // The record may now be missing a write, so request its full state from peers.
         self.partial_keys.push(entry.key);
         Outcome::Refused(reason)
     }
 
-    /// This node's own writes in a partition, to validate what peers say of them.
+    /// Returns this node's origin and its last sequence number in the partition, for detecting forged writes.
     pub(super) fn own(&self, partition: &PartitionState) -> Own {
         let origin = self.origin();
         Own { origin, seq: partition.last_given(&origin) }

@@ -1,4 +1,4 @@
-//! Remote entries whose timestamps are too far ahead of this node's clock, until they are due.
+//! Holds back remote entries whose timestamps are too far ahead of this node's clock, until they are due.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,8 @@ use sojourn_model::session::Origin;
 use crate::engine::Engine;
 use crate::engine::log::LogEntry;
 
-/// Bounded in bytes. An entry that finds no room is dropped, and gossip brings it again.
+/// A size-limited queue of deferred entries, ordered by due time. An entry that does not fit is dropped, and
+/// gossip delivers it again.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Deferred {
     by_due_ms: BTreeMap<u64, Vec<LogEntry>>,
@@ -15,7 +16,7 @@ pub(in crate::engine) struct Deferred {
 }
 
 impl Engine {
-    /// The origins of entries that wait until their timestamps are due.
+    /// Returns the origins that have entries deferred because of a future timestamp.
     #[must_use]
     pub fn deferred_origins(&self) -> BTreeSet<Origin> {
         self.shared.deferred.lock().by_due_ms.values().flatten().map(|entry| entry.origin).collect()
@@ -23,7 +24,7 @@ impl Engine {
 }
 
 impl Deferred {
-    /// Adds an entry unless it is there already. False if there is no room for it.
+    /// Adds an entry unless it is already queued. Returns `false` if the entry would exceed `bytes_max`.
     pub(super) fn add(&mut self, due_ms: u64, entry: LogEntry, bytes_max: usize) -> bool {
         let due = self.by_due_ms.entry(due_ms).or_default();
         if due.contains(&entry) {
@@ -37,7 +38,7 @@ impl Deferred {
         true
     }
 
-    /// Removes and returns the entries that are due.
+    /// Removes and returns the entries that are due at or before `now_ms`.
     pub(in crate::engine) fn take_due(&mut self, now_ms: u64) -> Vec<LogEntry> {
         let later = self.by_due_ms.split_off(&now_ms.saturating_add(1));
         let due = std::mem::replace(&mut self.by_due_ms, later);

@@ -1,5 +1,5 @@
-//! Gives up a record that this node's disk has lost, once a peer's answer proves that the session
-//! is over.
+//! Abandons the repair of a record that was lost on disk, once a peer's response proves that the session has
+//! ended.
 
 use sojourn_model::session::{Key, VersionVector};
 
@@ -8,13 +8,14 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::{Lookup, PartitionState};
 
 impl Engine {
-    /// Takes note that a peer holds no record under `key`, though it has received everything that
-    /// `vector` names. If that includes everything that was lost with this node's copy, the node
-    /// stops waiting for the record: replicas remove only sessions that are over. Returns whether
-    /// it has stopped waiting.
+    /// Handles a peer's report that it has no record for `key`, although it has received all writes in
+    /// `vector`. Returns whether the repair of that record was abandoned.
+    ///
+    /// The repair is abandoned if `vector` covers every write that was lost with the local copy. The peer
+    /// must then have deleted the record, and replicas delete only sessions that have ended.
     ///
     /// # Errors
-    /// [`EngineError::Store`] if the disk fails.
+    /// Returns [`EngineError::Store`] if the disk fails.
     pub async fn forgo(&self, key: Key, vector: &VersionVector) -> Result<bool, EngineError> {
         let shared = &self.shared;
         let (_, cell) = shared.cell_of(&key)?;

@@ -1,24 +1,24 @@
-//! Finds missing log entries, and skips those that no node holds any more.
+//! Finds gaps in the received log entries, and skips the gaps that no node can fill.
 
 use sojourn_model::session::{Origin, Partition};
 
 use crate::engine::Engine;
 
-/// Entries of one origin that a partition lacks although it holds a later one.
+/// A range of one origin's entries that a partition is missing, although it has received a later entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Gap {
-    /// The partition.
+    /// The partition that is missing the entries.
     pub partition: Partition,
     /// The origin of the missing entries.
     pub origin: Origin,
-    /// The number of the first.
+    /// The first missing sequence number.
     pub first: u64,
-    /// The number of the last.
+    /// The last missing sequence number (inclusive).
     pub last: u64,
 }
 
 impl Engine {
-    /// The first gap of each origin of each partition.
+    /// Returns the first gap of each origin in each partition.
     #[must_use]
     pub fn gaps(&self) -> Vec<Gap> {
         let mut gaps = Vec::new();
@@ -30,7 +30,8 @@ impl Engine {
         gaps
     }
 
-    /// Whether this node holds any of the entries that a peer lacks.
+    /// Returns whether this node has any entry in a peer's gap. Also returns `true` if the gap's origin is
+    /// retired here.
     #[must_use]
     pub fn holds_any(&self, gap: Gap) -> bool {
         self.shared.cell(gap.partition).is_some_and(|cell| {
@@ -40,15 +41,15 @@ impl Engine {
         })
     }
 
-    /// Whether a partition's version vector names entries that are not held: they were refused or
-    /// skipped.
+    /// Returns whether a partition's version vector covers entries that were rejected or skipped, and are
+    /// therefore missing.
     #[must_use]
     pub fn lacks_some(&self, partition: Partition) -> bool {
         self.shared.cell(partition).is_some_and(|cell| cell.state.lock().vectors.lacks_some())
     }
 
-    /// Skips a gap, so that the version vector can advance beyond it. Only for a gap of which no
-    /// other node holds any entry. If one of the entries arrives all the same, it is taken.
+    /// Skips a gap, so that the version vector can advance past it. Call this only if no other node has any
+    /// of the gap's entries. An entry that still arrives later is applied.
     pub fn pass_over(&self, gap: Gap) {
         let Some(cell) = self.shared.cell(gap.partition) else { return };
         let Gap { partition, origin, first, last } = gap;

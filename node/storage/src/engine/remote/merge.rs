@@ -1,4 +1,4 @@
-//! Merges a remote state or fragment into the record that is held.
+//! Merges a remote state or fragment into a local record.
 
 use bytes::Bytes;
 use sojourn_model::session::codec::excerpt;
@@ -9,23 +9,23 @@ use crate::engine::partition::deltas::Changed;
 use crate::engine::partition::{Loaded, Lookup, PartitionState};
 use crate::engine::shared::Shared;
 
-/// A record's change.
+/// A change to a record that a merge has computed but not yet applied.
 pub(in crate::engine) struct Change {
-    /// The encoded state before; none if there was no record.
+    /// The encoded state before the merge, or `None` if there was no record.
     pub(in crate::engine) held: Option<Bytes>,
-    /// The encoded state after.
+    /// The encoded state after the merge.
     pub(in crate::engine) state: Bytes,
     pub(in crate::engine) is_partial: bool,
     pub(in crate::engine) changed: Changed,
-    /// The session was live before and has ended now, so that the merge drops its content.
+    /// Whether the merge ends a live session, and so drops its content.
     pub(in crate::engine) ends: bool,
 }
 
-/// The outcome of a merge.
+/// The result of merging a state or fragment into a record.
 pub(in crate::engine) enum Merged {
     Changed(Change),
     Unchanged,
-    /// There is no record, and a new one could be removed at once: none is made.
+    /// No record exists and the session's retention period has ended, so no record is created.
     TooLate,
     /// The record must be read from the store first.
     Cold {
@@ -34,7 +34,7 @@ pub(in crate::engine) enum Merged {
 }
 
 impl Shared {
-    /// What a record becomes by merging a state or fragment into it. Changes nothing by itself.
+    /// Computes the result of merging `other` into the record for `key`, without applying it.
     pub(super) fn merge_into(
         &self,
         partition: &mut PartitionState,
@@ -46,10 +46,12 @@ impl Shared {
         let held = match partition.look_up(&key, loaded) {
             Lookup::Cold { evictions } => return Ok(Merged::Cold { evictions }),
             Lookup::Held(held) => Some(held),
-            // The full state of a lost record is fetched from peers. Until then, whatever arrives
-            // of it makes a partial record.
+            // A lost record's full state is fetched from peers. Until then, incoming fragments form a partial
+            // record.
             Lookup::Absent | Lookup::Quarantined => None,
         };
+        // Do not recreate a record that the sweep may already have deleted. An existing record is always
+        // merged, because the incoming state may be a revocation.
         match held {
             None if self.is_removable(&other, now_ms) => Ok(Merged::TooLate),
             Some(_) if sojourn_model::injected_bug!(OverIsNotMerged) && self.is_removable(&other, now_ms) => {
@@ -59,15 +61,15 @@ impl Shared {
         }
     }
 
-    /// Merges a state or fragment into an encoded state. An error is always about `other`: the held
-    /// state was checked when it was read from the store.
+    /// Merges `other` into an encoded state. Any error is caused by `other`, because the existing state was
+    /// validated when it was read from the store.
     pub(in crate::engine) fn merge_encoded(
         &self,
         held: Option<Bytes>,
         other: Session,
     ) -> Result<Merged, DecodeError> {
         let held_view = held.as_ref().map(|held| SessionView::open(held, &self.decode)).transpose()?;
-        // A delta on the disk and an excerpt both extend the generation that they were taken from.
+        // Deltas on disk and excerpts are valid only within the generation that they were taken from.
         let is_same_generation = held_view.is_some_and(|view| view.generation() == other.birth.generation);
         let base = held.as_ref().filter(|_| is_same_generation);
         let changed = Changed::by(&other, base, self.config.base_bytes_min);
@@ -82,17 +84,19 @@ impl Shared {
         if held.as_ref() == Some(&state) {
             return Ok(Merged::Unchanged);
         }
-        // A state that cannot be decoded again must not be kept. This bounds how much a hostile
-        // peer can add to a session.
+        // Never store a state that cannot be decoded again. This check also limits how much a malicious peer
+        // can add to a session.
         if state.len() > self.config.limits.session_bytes_max {
             Session::decode(&state, &self.decode)?;
         }
+        // Time 0 is before every deadline, so this checks only whether the session is partial.
         let is_partial = session.liveness(0) == Liveness::Partial;
         let ends = was_live && session.has_ended();
         Ok(Merged::Changed(Change { held, state, is_partial, changed, ends }))
     }
 
-    /// The session after a merge, which may be an excerpt, its record, and whether the session was live before.
+    /// Merges `other` into a record, using an excerpt if possible. Returns the merged session (possibly an
+    /// excerpt), the new record, and whether the session was live before the merge.
     fn merged(&self, held: &Bytes, other: Session) -> Result<(Session, Bytes, bool), DecodeError> {
         if let Some((session, state)) = self.merged_excerpt(held, &other)? {
             if self.config.verify_excerpts {
@@ -104,7 +108,8 @@ impl Shared {
         self.merged_whole(held, other)
     }
 
-    /// None if the merge takes the whole session.
+    /// Merges `other` by decoding only the fields that it changes. Returns `None` if the merge needs the
+    /// whole session.
     fn merged_excerpt(&self, held: &Bytes, other: &Session) -> Result<Option<(Session, Bytes)>, DecodeError> {
         let Some((mut session, source)) = excerpt::take_for(held, other, &self.decode)? else {
             return Ok(None);
@@ -121,7 +126,8 @@ impl Shared {
         Ok((session, state, was_live))
     }
 
-    /// The patch of a record, if the record is in memory and a patch merges the fragment into it.
+    /// Builds a patch that merges `fragment` into the cached record. Returns `None` if the record is not
+    /// cached, the fragment needs a full merge, or the result would exceed the size limit.
     pub(in crate::engine) fn patch_for(
         &self,
         partition: &mut PartitionState,
@@ -133,7 +139,7 @@ impl Shared {
         (patch.patched_bytes(held) <= self.config.limits.session_bytes_max).then_some(patch)
     }
 
-    /// Applies what [`Self::patch_for`] has given.
+    /// Applies a patch from [`Self::build_merge_patch`] to the cached record.
     pub(in crate::engine) fn apply_patch(
         &self,
         partition: &mut PartitionState,
@@ -149,7 +155,8 @@ impl Shared {
         assert!(is_same, "patching differs from merging into the whole session");
     }
 
-    /// Puts a merged state in the place of the record.
+    /// Replaces a record with its merged state. Caches the old state if the session ends, and requests the
+    /// full state if the record is partial.
     pub(super) fn apply_change(&self, partition: &mut PartitionState, key: Key, change: Change) {
         let Change { held, state, is_partial, changed, ends } = change;
         partition.replace(key, held.as_ref(), Some(state), is_partial, changed);

@@ -1,7 +1,7 @@
-//! What comes from other replicas: log entries, and full states of records.
+//! Applies the log entries and full record states that other replicas send.
 //!
-//! Both are validated and merged into the records that are held; the order in which they arrive
-//! does not matter.
+//! Both are validated, and then merged into the local records. The order of arrival does not affect the
+//! result.
 
 mod apply;
 pub(super) mod deferred;

@@ -1,5 +1,5 @@
-//! Merges full states from peers: transfers of whole partitions, repairs, and fetches of partial
-//! records.
+//! Merges full record states from peers, which arrive through partition transfers, repairs and fetches of
+//! partial records.
 
 use std::sync::Arc;
 
@@ -13,30 +13,30 @@ use crate::engine::error::EngineError;
 use crate::engine::partition::PartitionState;
 use crate::engine::shared::{Cell, Shared, no_partition};
 
-/// Which writes the full states of a peer contain.
+/// Describes which writes are contained in the full states that a peer sent.
 ///
-/// `whole` names writes that are in them for certain. `seen` names the highest writes that may be
-/// in them: a state has nothing that `seen` does not name.
+/// `whole` is a lower bound: the states are guaranteed to contain those writes. `seen` is an upper bound: the
+/// states contain no write beyond it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Covered {
-    /// It is not known what the states contain for certain.
+    /// The states are not guaranteed to contain any particular write.
     Unknown {
-        /// The highest writes that may be in them.
+        /// The highest writes that the states may contain.
         seen: VersionVector,
     },
-    /// Each state contains all writes of its own record that `whole` names.
+    /// Each state contains all writes to its own record that `whole` covers.
     EachRecord {
-        /// The writes that are in it for certain.
+        /// The writes that each state is guaranteed to contain, if they apply to its record.
         whole: VersionVector,
-        /// The highest writes that may be in it.
+        /// The highest writes that each state may contain.
         seen: VersionVector,
     },
-    /// These are the last states of a transfer. All states of the transfer together contain all
-    /// writes of the partition that `whole` names.
+    /// The states complete a transfer. Together, all states of that transfer contain every write to the
+    /// partition that `whole` covers.
     Partition {
-        /// The writes that are in them for certain.
+        /// The writes that the transfer is guaranteed to contain.
         whole: VersionVector,
-        /// The highest writes that may be in them.
+        /// The highest writes that the transfer may contain.
         seen: VersionVector,
     },
 }
@@ -50,25 +50,28 @@ impl Covered {
     }
 }
 
-/// What has become of one state.
+/// The result of merging one full state from a peer.
 enum Outcome {
     Merged,
     Refused,
-    /// Its timestamp is too far ahead of this node's clock.
+    /// The state was not merged, because its timestamp is too far ahead of this node's clock.
     TooEarly,
 }
 
 impl Engine {
-    /// Merges full states of one partition: a transfer, a repair, a fetch of partial records. A
-    /// record that this node's disk has lost is restored only from a state that contains for
-    /// certain everything that was lost. An empty state stands for a record that the sender does
-    /// not hold whole: it becomes partial here too, and is fetched from others.
+    /// Merges full states from a peer into one partition, for a transfer, a repair or a fetch of partial
+    /// records.
+    ///
+    /// A record that was lost on disk is restored only from a state that is guaranteed to contain all the
+    /// lost writes. An empty state means that the sender has no complete copy of the record. That record is
+    /// marked as partial here too, and is fetched from other peers.
     ///
     /// # Errors
-    /// [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if a state is
-    /// malformed, invalid or of another partition, [`EngineError::NotReady`] if one is stamped more
-    /// than `clock_offset_max_ms` ahead of the wall clock and may be taken later. Either way the
-    /// other states are merged, and the partition's version vector does not advance.
+    /// Returns [`StepError::InvalidArgument`](crate::engine::StepError::InvalidArgument) if a state is
+    /// malformed, invalid or belongs to another partition. Returns [`EngineError::NotReady`] if a state's
+    /// timestamp is more than `clock_offset_max_ms` ahead of the wall clock, in which case a later retry may
+    /// succeed. In both cases, the other states are merged, but the partition's version vector does not
+    /// advance.
     pub async fn merge_states(
         &self,
         partition: Partition,
@@ -80,8 +83,8 @@ impl Engine {
         if let Covered::Unknown { seen } | Covered::Partition { seen, .. } = &covered
             && !sojourn_model::injected_bug!(TokenForgetsTransfers)
         {
-            // Noted before the first of these records can be read here: the causal token that its
-            // reader gets must name the writes in it.
+            // Record the transfer before any of its records becomes readable, because a reader's causal token
+            // must cover the writes in that record.
             shared.with(cell, |state| state.transfer_arrives(seen, shared.env.clock.monotonic()));
         }
         if cell.state.lock().leftovers().is_some() {
@@ -117,9 +120,9 @@ impl Engine {
         if let Covered::Partition { mut whole, .. } = covered {
             let own = shared.origin();
             shared.with(cell, |state| {
-                // A peer must not advance the numbers of this node's own writes beyond those that
-                // this node has given. The next write here would be numbered after them and leave a
-                // gap that nobody can fill.
+                // A peer must not advance this node's origin past the last sequence number that this node
+                // assigned. The next local write would be numbered after it, leaving a gap that no node can
+                // fill.
                 let given = state.last_given(&own);
                 whole.dots.entry(own).and_modify(|seq| *seq = given.min(*seq));
                 whole.dots.retain(|_, seq| *seq > 0);
@@ -134,7 +137,7 @@ impl Engine {
 }
 
 impl Shared {
-    /// Marks a record as partial that the sender of a transfer does not hold whole.
+    /// Marks a record as partial because the transfer's sender has no complete copy of it.
     fn mark_missing(&self, cell: &Cell, key: Key, covered: &Covered) {
         let Covered::Partition { whole, .. } = covered else { return };
         self.with(cell, |partition| partition.mark_missing(key, whole));
@@ -160,18 +163,22 @@ impl Shared {
                 if validate_state(&session, self.own(partition)).is_err() {
                     return Err(Outcome::Refused);
                 }
-                // A state from a clock that is too far ahead is not merged, and does not advance
-                // this node's clock.
+                // A state with a timestamp too far in the future is not merged, and does not advance this
+                // node's clock.
                 let offset_max_ms = self.config.clock_offset_max_ms;
                 if self.clock.lock().observe(newest_hlc(&session), now_ms, offset_max_ms).is_err() {
                     return Err(Outcome::TooEarly);
                 }
                 match self.merge_into(partition, key, session.clone(), loaded.as_ref(), now_ms) {
                     Ok(Merged::Cold { evictions }) => return Ok(Some(evictions)),
+                    // The session's retention period has ended, so a lost copy no longer needs repair.
                     Ok(Merged::TooLate) => partition.forgo(key),
+                    // Ignore a state that may be missing some of a lost record's writes. The record stays
+                    // lost.
                     Ok(_) if !partition.may_restore(&key, covered.each_record(), now) => {}
                     Ok(Merged::Changed(change)) => {
                         self.apply_change(partition, key, change);
+                        // The log has no entry for this change, so only a checkpoint can make it durable.
                         partition.not_logged(key);
                         if let Covered::EachRecord { whole, seen } = covered
                             && !sojourn_model::injected_bug!(TokenForgetsRepairs)

@@ -1,8 +1,9 @@
-//! Records that come ahead of the entries that made them.
+//! Tests records whose states arrive before the log entries that produced them.
 
 use super::*;
 
-/// The second engine holds the first write of the first one, and its session 1 with two more.
+/// Returns a source engine with three writes, and a destination that has only the first log entry. The
+/// destination has also merged the source's latest state of session 1.
 async fn one_ahead(one: &Node, two: &Node) -> (Arc<Engine>, Arc<Engine>) {
     let (from, to) = (one.open(), two.open());
     run(&from, 1, create()).await.unwrap();

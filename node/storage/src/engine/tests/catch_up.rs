@@ -1,8 +1,8 @@
-//! Reading the log for a peer, and backpressure.
+//! Tests reading the log for a peer's catch-up, and write throttling.
 
 use super::*;
 
-/// Counts disk work.
+/// A spawner that runs disk operations inline and counts them.
 #[derive(Default)]
 struct CountingSpawn(AtomicU64);
 

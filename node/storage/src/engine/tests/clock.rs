@@ -27,7 +27,8 @@ async fn a_clock_that_is_off_stamps_nothing() {
 async fn a_jump_is_noticed_by_the_first_call_after_it() {
     let node = Node::new(1);
     let engine = node.open();
-    // The test's clocks show the same: one that should be behind by more than is allowed has jumped.
+    // The test's wall and monotonic clocks are equal, so an expected difference above the allowed offset
+    // looks like a jump.
     for (expected_ms, is_trusted) in [(0, true), (500, true), (-500, true), (501, false), (-501, false)] {
         engine.set_clock(told(ClockState::Agreed, Some(expected_ms)));
         assert_eq!(engine.trusted_wall_ms().is_ok(), is_trusted, "{expected_ms}");

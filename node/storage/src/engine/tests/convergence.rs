@@ -1,4 +1,4 @@
-//! Any commands on two engines, delivered in any order, end in equal states.
+//! Tests that two engines converge for any commands and any delivery order.
 
 use proptest::prelude::*;
 

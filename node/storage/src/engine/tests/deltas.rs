@@ -1,4 +1,4 @@
-//! What has changed in large records lies beside them on the disk.
+//! Tests deltas, which store the changed fields of a large record next to its last full copy on disk.
 
 use proptest::prelude::*;
 use sojourn_model::session::AuthBlock;
@@ -11,13 +11,13 @@ fn place(number: u8) -> Vec<u8> {
     RecordKey { partition: key(number).partition(2), key: key(number) }.encode()
 }
 
-/// The bytes of a record on the disk, and those of its delta.
+/// Returns the sizes of a record's full copy and of its delta on disk, in bytes.
 fn on_disk(engine: &Engine, number: u8) -> [Option<usize>; 2] {
     let get = |tree| engine.shared.store.get(tree, &place(number)).unwrap().map(|value| value.len());
     [get(Tree::Records), get(Tree::Deltas)]
 }
 
-/// With the defaults, and room in memory for no record that it need not keep.
+/// Returns a node with the default delta threshold, and a cache so small that every clean record is evicted.
 fn node(replica: u16) -> Node {
     let mut node = Node::new(replica);
     (node.config.base_bytes_min, node.config.cache_bytes_max) = (4_096, 1);
@@ -29,7 +29,7 @@ async fn checkpoint(engine: &Engine) {
     engine.shared.evict();
 }
 
-/// Creates a session with so many attributes of 5 000 bytes.
+/// Creates and checkpoints a session with the given number of 5,000-byte attributes.
 async fn large(engine: &Engine, number: u8, attributes: usize) {
     run(engine, number, create()).await.unwrap();
     for attribute in 0..attributes {

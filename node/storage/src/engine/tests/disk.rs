@@ -1,4 +1,4 @@
-//! Crashes, faults and the end of the log.
+//! Tests crashes, disk failures, corruption, checkpoints and log truncation.
 
 use super::*;
 
@@ -73,7 +73,7 @@ async fn beyond_its_retention_the_log_is_truncated() {
     assert_eq!(attribute(&engine, 1, "a").await.unwrap(), "399");
 }
 
-/// An engine whose only record of partition 0 with this number is corrupt at rest.
+/// Returns an engine with records 1 to 4, of which record `number` is corrupt on disk.
 async fn with_corrupt_record(node: &Node, number: u8) -> Arc<Engine> {
     use crate::store::keys::{RecordKey, StoreKey};
     let engine = node.open();
@@ -257,7 +257,7 @@ async fn stamps_never_go_back_over_a_restart() {
     engine.execute(key(1), create(), &synced()).await.unwrap();
     let mut last = engine.shared.clock.lock().last();
     for back_ms in [1, 1_000, 6 * 3_600_000] {
-        // Given, and lost by the crash: peers may have it.
+        // The crash loses this write locally, but peers may already have its timestamp.
         run(&engine, 1, set("a", "b")).await.unwrap();
         last = last.max(engine.shared.clock.lock().last());
         node.clock.0.fetch_sub(back_ms, Ordering::Relaxed);
@@ -362,14 +362,15 @@ async fn a_sealed_disk_with_corrupt_values_opens_and_is_read() {
     let keys: Vec<Key> =
         engine.scan(Partition(0), None, 9).await.unwrap().into_iter().map(|it| it.0).collect();
     assert_eq!(keys, [1, 2, 4, 5].map(key));
-    // Nobody has asked for the lost one, and perhaps nobody ever will.
+    // The digest must be correct even if no request ever reads the corrupt record.
     engine.shared.recount_digests().await;
     assert_eq!(engine.digest(Partition(0)), recomputed(&engine, Partition(0)).await);
     assert_eq!(engine.digest(Partition(0)).records, 4);
     assert!(matches!(engine.read(key(3)).await, Err(EngineError::Refused(StepError::Partial))));
 }
 
-/// An engine that has taken over from a peer the state of session 1, which was revoked there.
+/// Returns an engine that has merged session 1's revoked state from a peer without its log entry. Also
+/// returns that state.
 async fn with_revoked_at_a_peer(node: &Node) -> (Arc<Engine>, Bytes) {
     let (engine, peer) = (node.open(), Node::new(2).open());
     engine.execute(key(1), create(), &synced()).await.unwrap();
@@ -417,7 +418,7 @@ async fn to_create_a_session_under_a_new_id_takes_no_look_at_the_disk() {
     engine.shutdown().await;
     drop(engine);
     let new = ExecuteOptions { is_new_key: true, ..ExecuteOptions::default() };
-    // Nothing is in memory after a start, so any key may be on the disk, which cannot be read.
+    // The cache is empty after startup, so any lookup must go to the disk, and fails.
     let on_broken_disk = async |number, command, options: &ExecuteOptions| {
         node.disk.set_failing(false);
         let engine = node.open();

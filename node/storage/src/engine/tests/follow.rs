@@ -1,4 +1,4 @@
-//! Following the log, and what ended sessions leave behind.
+//! Tests tailing the log, and the cache of ended sessions.
 
 use sojourn_model::feed::{Offer, Progress};
 
@@ -6,7 +6,8 @@ use super::*;
 
 const ALL: usize = usize::MAX;
 
-/// Everything that a reader finds by vector; what cannot be told is counted.
+/// Reads all entries after the reader's version vector. Returns their dots, and the number of ranges that
+/// were reported as lost.
 async fn read_beyond(engine: &Engine, partition: Partition, progress: &mut Progress) -> (Vec<Dot>, usize) {
     let (mut told, mut lost) = (Vec::new(), 0);
     loop {
@@ -160,7 +161,7 @@ async fn the_last_state_of_a_session_is_remembered() {
     assert_eq!(to.final_state(&key(1)), None);
     run(&from, 1, Command::Revoke { reason: "logout".into() }).await.unwrap();
     assert_eq!(from.final_state(&key(1)), Some(kept.clone()));
-    // As a read repair brings it, and then its entry.
+    // Deliver the revocation first as a state, as read repair does, and then as a log entry.
     let ended = from.read(key(1)).await.unwrap().unwrap().state;
     to.merge_states(Partition(0), vec![(key(1), ended)], unknown()).await.unwrap();
     assert_eq!(to.final_state(&key(1)), Some(kept.clone()));

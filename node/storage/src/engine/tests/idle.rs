@@ -1,4 +1,4 @@
-//! Sessions that lay idle lapse once nobody knows of a later use.
+//! Tests that an idle session lapses only when no replica knows of a later touch.
 
 use sojourn_model::session::Liveness;
 
@@ -19,7 +19,8 @@ fn liveness(state: &Bytes, now_ms: u64) -> Liveness {
     SessionView::open(state, &DecodeLimits::default()).unwrap().liveness(now_ms)
 }
 
-/// A session with content that has just been idle for so long that no clock takes it for live.
+/// Returns a node and its engine with one session that has content, and has just passed its idle deadline on
+/// every possible clock.
 async fn idle() -> (Node, Arc<Engine>) {
     let node = Node::new(1);
     let engine = node.open();
@@ -58,7 +59,7 @@ async fn sessions_of_a_namespace_are_counted_until_they_are_over() {
         SessionView::open(&held(&engine, 1).await, &DecodeLimits::default()).unwrap().namespace().to_owned();
     assert_eq!(engine.tally_of(&namespace).sessions, 2);
     assert!(engine.tally_of(&namespace).bytes > 20);
-    // The record of a user is no session.
+    // A principal's record does not count as a session.
     let user = Key::global(&[7; 32], "principal", &["ada"]);
     engine.execute(user, create(), &ExecuteOptions::default()).await.unwrap();
     assert_eq!(engine.tally_of(&namespace).sessions, 2);
@@ -164,7 +165,7 @@ async fn a_session_goes_on_while_one_replica_would_still_take_a_use() {
     }
     peer.apply(all_entries(&engine).await).await.unwrap();
 
-    // The peer has not heard that it was shortened, and would let it be used.
+    // The peer has not received the shorter timeout, so it would still accept a touch.
     run(&engine, 1, lasting(2_000)).await.unwrap();
     pass(&node, 2_000 + MARGIN_MS + 1);
     pass(&other, 2_000 + MARGIN_MS + 1);
@@ -172,13 +173,14 @@ async fn a_session_goes_on_while_one_replica_would_still_take_a_use() {
     peer.apply(all_entries(&engine).await).await.unwrap();
     assert!(engine.lapse(key(1), &[head(&peer, 1).await]).await.unwrap());
 
-    // This node has not heard that the other one was lengthened.
+    // This node has not received the longer timeout of session 2.
     run(&peer, 2, lasting(3 * IDLE_MS)).await.unwrap();
     pass(&node, IDLE_MS + MARGIN_MS + 1);
     pass(&other, IDLE_MS + MARGIN_MS + 1);
     let longer = head(&peer, 2).await;
     assert!(!engine.lapse(key(2), std::slice::from_ref(&longer)).await.unwrap());
-    // To a node that knows the time-out of the birth alone it is a part, which ends nothing.
+    // The metadata is marked as incomplete, so that a node which knows only the original timeout does not end
+    // the session.
     assert!(!Session::decode(&longer, &DecodeLimits::default()).unwrap().complete);
 }
 

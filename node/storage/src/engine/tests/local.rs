@@ -1,4 +1,4 @@
-//! Commands on one node.
+//! Tests commands, caching and sweeps on a single node.
 
 use super::*;
 
@@ -222,7 +222,7 @@ async fn a_change_that_needs_no_wait_is_made_at_once_and_any_other_is_left_alone
     assert!(now(1, &set("a", "c")).is_none());
 }
 
-/// After a crash, with the records 0 to 7 on its disk alone.
+/// Returns an engine that has just restarted, with records 0 to 7 on disk and none in the cache.
 async fn with_eight_stored(node: &Node) -> Arc<Engine> {
     let engine = node.open();
     for number in 0..8 {
@@ -235,7 +235,7 @@ async fn with_eight_stored(node: &Node) -> Arc<Engine> {
 #[tokio::test]
 async fn the_disk_is_asked_once_for_what_is_not_there() {
     let node = Node::new(1);
-    // Whatever is on the disk alone may be under any key.
+    // The records are not cached, so any key may exist on disk.
     let engine = with_eight_stored(&node).await;
     for _ in 0..3 {
         assert!(engine.read(key(100)).await.unwrap().is_none());
@@ -289,7 +289,7 @@ async fn evictions_of_others_do_not_void_what_was_read() {
     }
     engine.persist().await.unwrap();
     let before = engine.stats().disk_reads;
-    // Each of them drives others out of the cache, while these are being read.
+    // Each read evicts other records while the remaining reads are still in flight.
     let reads = (0..200).map(|number| engine.read(key(number)));
     assert!(futures::future::join_all(reads).await.into_iter().all(|found| found.unwrap().is_some()));
     assert!(engine.stats().disk_reads - before <= 200, "{:?}", engine.stats());

@@ -1,4 +1,4 @@
-//! Tests of the engine as a whole, on a simulated disk.
+//! Tests the whole engine on a simulated disk.
 
 mod ahead;
 mod catch_up;

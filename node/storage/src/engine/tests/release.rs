@@ -1,11 +1,11 @@
-//! Partitions that were handed over, and those that come back.
+//! Tests releasing a partition, and being assigned it again.
 
 use super::log::read_block;
 use super::*;
 use crate::store::Tree;
 use crate::store::keys::{BlockKey, RecordKey};
 
-/// In which of the two partitions a record is: the first bit of its key.
+/// A key number in the released partition. The first bit of a key selects one of the two partitions.
 const LEFT: u8 = 1;
 const KEPT: u8 = 0x81;
 const P: Partition = Partition(0);
@@ -25,7 +25,7 @@ async fn cleared(engine: &Engine) {
     }
 }
 
-/// Records of the partition and entries in the log that the disk holds.
+/// Returns how many records and log entries of the released partition are on disk.
 fn on_disk(engine: &Engine) -> (usize, usize) {
     let shared = &engine.shared;
     let range = RecordKey::range(P, None);
@@ -62,7 +62,7 @@ async fn nothing_of_a_released_partition_is_left_in_memory_or_on_disk() {
         async move { (engine.digest(Partition(1)), all_entries(&engine).await.len()) }
     };
     assert_eq!(whole(&engine).await, (kept, 4), "the other partition is as it was");
-    // A crash before a sync would bring the partition back, whole.
+    // Without a sync, a crash could restore the whole partition.
     engine.shared.store.sync().unwrap();
     let engine = node.crash(engine);
     assert_eq!((engine.digest(P), engine.vector(P)), (PartitionDigest::default(), VersionVector::new()));
@@ -128,7 +128,7 @@ async fn a_partition_that_comes_back_has_its_own_writes_again_and_no_number_twic
         let newest = engine.entries_after(P, engine.origin(), vector.get(&engine.origin()), 1).await.unwrap();
         assert_eq!(other.apply(newest).await.unwrap().new.len(), 1);
         assert_eq!(other.digest(P), engine.digest(P));
-        // A number that it has never given is nobody else's to use.
+        // A peer cannot use a sequence number that this node never assigned.
         let mut invented = engine.journal(key(LEFT)).await.pop().unwrap();
         invented.seq = 99;
         assert_eq!(engine.apply(vec![invented]).await.unwrap().refused.len(), 1);

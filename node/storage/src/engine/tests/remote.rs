@@ -1,4 +1,4 @@
-//! Entries and states from peers.
+//! Tests applying log entries and full states from peers.
 
 use super::*;
 
@@ -126,7 +126,7 @@ async fn poison_leaves_no_hole_and_is_never_passed_on() {
     assert_eq!(wanted.next().await, [key(1)], "the full state is asked for");
     let logged = to.entries_after(Partition(0), from.origin(), 0, 9_000).await.unwrap();
     assert_eq!(logged.iter().map(|entry| entry.seq).collect::<Vec<_>>(), [1, 3]);
-    // Remembered over a restart, so that a sound copy is still taken.
+    // The rejection survives a restart, so an intact copy is still accepted.
     to.shutdown().await;
     let to = two.crash(to);
     assert_eq!(to.vector(Partition(0)).get(&from.origin()), 1);
@@ -136,7 +136,8 @@ async fn poison_leaves_no_hole_and_is_never_passed_on() {
     assert_eq!(to.entries_after(Partition(0), from.origin(), 0, 9_000).await.unwrap().len(), 3);
 }
 
-/// A region that lags brings what this node itself has added.
+/// An import on a lagging node may contain the receiver's own counter share, which must not be rejected as
+/// forged.
 #[tokio::test]
 async fn an_imported_state_reaches_its_own_writer() {
     let (one, two) = (Node::new(1), Node::new(2));
@@ -157,7 +158,7 @@ async fn an_imported_state_reaches_its_own_writer() {
 
 type Forgery = Box<dyn FnOnce(&mut Session)>;
 
-/// An entry of node 1 whose fragment says what `change` makes of it.
+/// Returns a log entry from `node` whose fragment has been modified by `change`.
 async fn forged(node: &Node, change: impl FnOnce(&mut Session)) -> LogEntry {
     let engine = node.open();
     run(&engine, 1, create()).await.unwrap();
@@ -181,7 +182,7 @@ async fn a_fragment_may_not_invent_writes() {
     let to = two.open();
     run(&to, 1, create()).await.unwrap();
     let (own, digest) = (to.origin(), to.digest(Partition(0)));
-    // All nodes here draw alike.
+    // All test nodes use the same random seed, so they have the same incarnation.
     let other = Origin { replica: ReplicaId(1), incarnation: own.incarnation };
     let write = |origin, seq| {
         sojourn_model::session::Register::default().write(Dot { origin, seq }, START_MS << 16, None)

@@ -1,4 +1,4 @@
-//! Retired origins: tokens, receipts and feed cursors from before stay valid.
+//! Tests that causal tokens, receipts and feed cursors stay valid after their origins are retired.
 
 use sojourn_model::feed::Progress;
 
@@ -6,7 +6,8 @@ use super::*;
 
 const P: Partition = Partition(0);
 
-/// An engine in its third start. Each of the first two wrote twice. Also returns the vector after each write.
+/// Returns an engine in its third incarnation, after two writes in each of the first two. Also returns the
+/// version vector after each write.
 async fn restarted(node: &Node) -> (Arc<Engine>, Vec<VersionVector>) {
     let mut engine = node.open();
     let mut vectors = Vec::new();
@@ -25,7 +26,8 @@ fn retire_earlier_starts(engine: &Engine, partition: Partition) {
     engine.retire(partition, floors);
 }
 
-/// Reads as the change feed does. Returns the keys of the entries, and whether any were missed.
+/// Reads the log as the change feed does. Returns the key numbers of the entries, and whether any entries
+/// were missed.
 async fn follow(engine: &Engine, progress: &mut Progress) -> (Vec<u8>, bool) {
     let mut keys = Vec::new();
     let mut has_missed = false;

@@ -1,4 +1,4 @@
-//! Starts from an old snapshot, and from corrupt partition metadata.
+//! Tests starting from an old disk snapshot, and from corrupt partition metadata.
 
 use super::*;
 use crate::store::keys::{PartitionKey, StoreKey};

@@ -1,4 +1,4 @@
-//! Whether writes are admitted, and how they wait while too much waits for the disk.
+//! Decides whether writes are admitted, and applies backpressure while too much data is waiting for the disk.
 
 use std::sync::atomic::Ordering;
 
@@ -8,21 +8,22 @@ use crate::engine::shared::Shared;
 use crate::store::StoreError;
 
 impl Engine {
-    /// Whether writes are admitted.
+    /// Checks whether the engine accepts writes.
     ///
     /// # Errors
-    /// [`EngineError::NotReady`] says why not. After a failed write or sync that is final.
+    /// Returns [`EngineError::NotReady`] with the reason if it does not. After a failed disk write or sync,
+    /// the error is permanent.
     pub fn health(&self) -> Result<(), EngineError> {
         self.shared.writable()
     }
 
-    /// Admits no more writes, for another part of the node has found that the disk fails. Final, as after a failure
-    /// that the engine meets itself: a write that is only buffered would be acknowledged and then lost.
+    /// Permanently stops accepting writes, because another part of the node has detected a disk failure.
+    /// Otherwise, buffered writes would be acknowledged and then lost.
     pub fn fail(&self, failure: &StoreError) {
         self.shared.log.fail(&failure.to_string());
     }
 
-    /// Completes once no more writes are admitted: after a failed write or sync, or the shutdown.
+    /// Waits until the engine stops accepting writes, because of a disk failure or a shutdown.
     pub async fn failed(&self) {
         self.shared.log.failed().await;
     }
@@ -37,7 +38,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Whether a write is admitted at once.
+    /// Returns whether a write can be admitted without waiting.
     pub(super) fn has_room(&self) -> bool {
         self.replica.load(Ordering::Acquire) != 0 && self.log.has_room() && self.has_room_for_records()
     }
@@ -46,8 +47,8 @@ impl Shared {
         self.dirty_bytes.load(Ordering::Relaxed) <= self.config.dirty_bytes_max()
     }
 
-    /// Waits while log entries or changed records that are not yet on disk take too much memory.
-    /// Fails if writes are not admitted.
+    /// Waits until unwritten log entries and dirty records are within their memory limits. Fails if the
+    /// engine does not accept writes.
     pub(in crate::engine) async fn wait_for_room(&self) -> Result<(), EngineError> {
         if self.has_room() {
             return Ok(());
@@ -57,13 +58,13 @@ impl Shared {
         self.checkpointed_until(|| self.has_room_for_records()).await
     }
 
-    /// Asks the checkpoint worker for checkpoints until `is_done`. A request must not write a
-    /// checkpoint itself: its caller may drop it half-way.
+    /// Requests checkpoints from the checkpoint worker until `is_done` returns `true`. A request must not
+    /// write a checkpoint itself, because its future may be dropped partway through.
     pub(super) async fn checkpointed_until(&self, is_done: impl Fn() -> bool) -> Result<(), EngineError> {
         while !is_done() {
             let checkpointed = self.checkpointed.notified();
             tokio::pin!(checkpointed);
-            // Registered before the second look, so that no checkpoint in between is missed.
+            // Register before checking again, so that a checkpoint in between is not missed.
             checkpointed.as_mut().enable();
             if is_done() {
                 break;

@@ -1,4 +1,5 @@
-//! Applies a change to a record, as a patch or as a step, and to the log. The caller holds the partition's lock.
+//! Applies a local command to its record, through a patch or a full step, and appends it to the log. The
+//! caller must hold the partition's lock.
 
 use bytes::Bytes;
 use sojourn_model::command::{Command, Reply};
@@ -15,7 +16,7 @@ use crate::engine::partition::deltas::Changed;
 use crate::engine::partition::idempotency::Outcome;
 use crate::engine::shared::Shared;
 
-/// A write that has its dot and its timestamp.
+/// A write that has been assigned its dot and timestamp, but is not logged yet.
 struct Write<'w> {
     key: Key,
     options: &'w ExecuteOptions,
@@ -30,7 +31,7 @@ impl Write<'_> {
 }
 
 impl Shared {
-    /// Runs a command on a record that is in memory, or of which it is known that there is none.
+    /// Applies a command to its record, which must be cached or known not to exist.
     pub(super) fn apply_command(
         &self,
         partition: &mut PartitionState,
@@ -39,6 +40,8 @@ impl Shared {
         options: &ExecuteOptions,
         now_ms: u64,
     ) -> Result<Outcome, EngineError> {
+        // The dot is consumed only when the write is logged, so a rejected command leaves no gap in the
+        // sequence numbers.
         let write = self.begin_write(self.next_dot(partition), key, options, now_ms);
         if let (Some(record), Some(attributes)) = (partition.cached(&key), overwritten(command))
             && let Ok(view) = SessionView::open(record, &self.decode)
@@ -61,7 +64,8 @@ impl Shared {
         Write { key, options, ctx: StepContext { dot, stamp, now_ms, shown: options.shown, limits, unread } }
     }
 
-    /// `command` is the same change for the whole session, to compare the patch with.
+    /// Logs and applies the result of the overwrite fast path. If `verify_excerpts` is set, also runs
+    /// `command` on the fully decoded session and compares the results.
     fn apply_overwrite(
         &self,
         partition: &mut PartitionState,
@@ -103,6 +107,7 @@ impl Shared {
         };
         check_encoded(state.len(), ctx.limits)?;
         let changed = Changed::by(&fragment, held.as_ref(), self.config.base_bytes_min);
+        // A create or a revocation replicates its entire state, so reuse the bytes that are already encoded.
         let fragment = if fragment == step.state { state.clone() } else { fragment.encode() };
         let block = self.log_write(partition, write, &fragment)?;
         partition.replace(key, held.as_ref(), Some(state), !step.state.complete, changed);
@@ -113,8 +118,10 @@ impl Shared {
         Ok(Outcome { reply: step.reply, dot: Some(ctx.dot), block: Some(block) })
     }
 
-    /// Appends a write to the log, and says in which block it is. The last call of a commit that can fail, and it fails
-    /// before it appends: memory and log change together.
+    /// Appends a write to the log, and returns the number of its block.
+    ///
+    /// This is the last fallible step of a commit, and a failure appends nothing. So memory and the log
+    /// always change together.
     fn log_write(
         &self,
         partition: &mut PartitionState,

@@ -1,5 +1,5 @@
-//! What a command makes of a record. Most commands are about a few entries, so they run on an excerpt of the record;
-//! the result is the same as that of the whole session.
+//! Computes the record that a command produces. Most commands affect only a few fields, so they run on an
+//! excerpt of the record, with the same result as on the whole session.
 
 use bytes::Bytes;
 use sojourn_model::command::Command;
@@ -11,8 +11,8 @@ use crate::engine::error::EngineError;
 use crate::engine::shared::Shared;
 
 impl Shared {
-    /// Runs a command on a record, or on none. Gives the step and the record after it, which is the old one if
-    /// nothing has changed. The state in the step may be an excerpt.
+    /// Runs a command on a record, which is `None` if it does not exist. Returns the step's output and the
+    /// new record, or the old record if nothing changed. The state in the output may be an excerpt.
     pub(super) fn change(
         &self,
         held: Option<&Bytes>,
@@ -35,7 +35,8 @@ impl Shared {
         changed.unwrap_or_else(|| self.change_whole(held, command, ctx))
     }
 
-    /// The record and the fragment that a command makes of the whole session, to compare a patch with.
+    /// Returns the encoded record and fragment that a command produces on the fully decoded session, for
+    /// verifying a patch.
     pub(super) fn encoded_change(
         &self,
         held: &Bytes,
@@ -46,7 +47,8 @@ impl Shared {
         Some((record, step.fragment?.encode()))
     }
 
-    /// None if the command takes the whole session.
+    /// Runs a command on only the fields that it accesses. Returns `None` if the command needs the whole
+    /// session.
     fn change_excerpt(
         &self,
         held: Option<&Bytes>,

@@ -1,4 +1,4 @@
-//! Whether a command would be refused, for callers that must prepare something else before it.
+//! Checks whether a command would be rejected, for callers that must do other work before they execute it.
 
 use sojourn_model::command::Command;
 use sojourn_model::session::hlc::from_wall_ms;
@@ -13,11 +13,11 @@ use crate::engine::partition::idempotency::Window;
 use super::ExecuteOptions;
 
 impl Engine {
-    /// Refuses a command that [`Self::execute`] would refuse now, and changes nothing. Another write may still
-    /// come in between, so the command can be refused later all the same.
+    /// Checks whether [`Self::execute`] would currently reject a command, without changing anything. A
+    /// concurrent write can still cause the command to be rejected later.
     ///
     /// # Errors
-    /// As [`Self::execute`].
+    /// Returns the same errors as [`Self::execute`].
     pub async fn check(
         &self,
         key: Key,
@@ -36,7 +36,7 @@ impl Engine {
         if is_done {
             return Ok(());
         }
-        // The step needs a name and a time that are new. They are never given to a write.
+        // The step needs an unused dot and timestamp. Neither is reserved, because the result is discarded.
         let dot = Dot { origin, seq: last_given + 1 };
         let stamp = Stamp { hlc: self.last_stamp().max(from_wall_ms(now_ms)) + 1, origin };
         let limits = options.limits.as_deref().unwrap_or(shared.config.limits_of(partition));

@@ -1,4 +1,4 @@
-//! Commits a command: memory and log change together, under the partition's lock.
+//! Commits a command by changing memory and the log together, under the partition's lock.
 
 use crdts::CvRDT;
 use sojourn_model::command::{Command, Reply};
@@ -12,7 +12,8 @@ use crate::engine::partition::{Loaded, Lookup, PartitionState};
 use crate::engine::shared::Shared;
 
 pub(super) enum Attempt {
-    /// With the log block that holds the write; none if nothing was logged.
+    /// The command was executed. The second field is the log block of its write, or `None` if nothing was
+    /// logged.
     Done(Committed, Option<u64>),
     /// The record must be read from the store first.
     Cold { evictions: u64 },
@@ -32,14 +33,15 @@ impl Shared {
         }
         match partition.look_up(&key, loaded) {
             Lookup::Held(_) | Lookup::Absent => {}
-            // The lost record may have been a session that has ended: its id must not be created
-            // again.
+            // The lost record may have been a revoked session, whose ID must not be created again.
             Lookup::Quarantined => return Err(EngineError::Refused(StepError::Partial)),
+            // A newly generated ID cannot have a record on disk, so skip the read.
             Lookup::Cold { .. } if options.is_new_key && matches!(command, Command::Create(_)) => {}
             Lookup::Cold { evictions } => return Ok(Attempt::Cold { evictions }),
         }
         let now_ms = self.trusted_wall_ms()?;
         let call = options.idempotency_key.as_ref().map(|retry| Window::call(&key, retry));
+        // A retry returns the outcome of the first attempt, without applying the command again.
         if let Some(done) = call.and_then(|call| partition.window.find(call, now_ms)) {
             return Ok(self.done(partition, &key, done));
         }
@@ -54,8 +56,8 @@ impl Shared {
         let state = partition.cached(key).cloned().unwrap_or_default();
         let mut vector = self.seen_by_reader(partition, key);
         if let Reply::Revoked { dot, .. } = &outcome.reply {
-            // A state merged from a peer may have brought the revocation before its log entry
-            // arrived.
+            // The revocation may have arrived in a peer's state before its log entry, so add its dot to the
+            // causal token explicitly.
             vector.merge((*dot).into());
             partition.vectors.normalize(&mut vector, false);
         }

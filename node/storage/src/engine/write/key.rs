@@ -1,4 +1,5 @@
-//! Writes of Redis keys. They never wait: the caller holds the key's lock and prepares what is missing.
+//! Executes Redis key writes without waiting. The caller holds the key's lock, and calls `prepare_write` when
+//! a write cannot proceed.
 
 use sojourn_model::command::{Command, KeyAction};
 use sojourn_model::session::{Dot, Key, SessionView};
@@ -8,7 +9,7 @@ use crate::engine::Engine;
 use crate::engine::error::EngineError;
 use crate::engine::partition::{Lookup, PartitionState};
 
-/// Where a write is in the replication log.
+/// A write's dot and the log block that contains it.
 #[derive(Clone, Copy, Debug)]
 pub struct Logged {
     pub dot: Dot,
@@ -16,7 +17,8 @@ pub struct Logged {
 }
 
 impl Engine {
-    /// Applies a [`Command::Key`]. `None`: nothing has changed, and [`Self::prepare_write`] must run first.
+    /// Applies a [`Command::Key`] without waiting. Returns `None`, with nothing changed, if
+    /// [`Self::prepare_write`] must run first.
     pub fn try_write_key(
         &self,
         key: Key,
@@ -36,7 +38,7 @@ impl Engine {
             if state.cached(&key).is_none() && !matches!(state.look_up(&key, None), Lookup::Absent) {
                 return Ok(None);
             }
-            // The sweep counts a record until it is revoked or lapses, even if it has expired.
+            // Namespace usage includes a record until it is revoked or lapses, even if it has expired.
             let was_counted = !matches!(action, KeyAction::Change)
                 && state.cached(&key).is_some_and(|record| {
                     SessionView::open(record, &shared.decode).is_ok_and(|view| !view.has_ended())
@@ -60,19 +62,21 @@ impl Engine {
         Ok(Some(logged))
     }
 
-    /// Waits until the log and the region's replicas have room, and loads the record into memory.
+    /// Waits for any backpressure from the disk and the region's replicas to clear, and loads the record into
+    /// the cache.
     pub async fn prepare_write(&self, key: Key, command: &Command) -> Result<(), EngineError> {
         self.shared.wait_for_replicas(self.partition(&key), command).await;
         self.shared.wait_for_room().await?;
         self.read(key).await.map(drop)
     }
 
-    /// Waits until the operating system has a log block, so that it survives the end of this process.
+    /// Waits until a log block has been written to the operating system, so that it survives a process crash.
     pub async fn written_block(&self, block: u64) -> Result<(), EngineError> {
         self.shared.log.written(block).await.map_err(super::unsynced)
     }
 
-    /// This node's newest write in a partition, and a log block that is not before it.
+    /// Returns this node's latest write in the key's partition, with the newest log block. The write is in
+    /// that block or an earlier one.
     pub fn last_logged(&self, key: &Key) -> Option<Logged> {
         let origin = self.origin();
         let seq = self.shared.cell_of(key).ok()?.1.state.lock().last_given(&origin);

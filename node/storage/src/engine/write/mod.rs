@@ -1,5 +1,5 @@
-//! Local writes: a command is admitted, committed to memory and log, and answered once it is as
-//! durable as the caller asked for.
+//! The write path for local commands. A command is admitted, committed to memory and to the log, and
+//! acknowledged once it has the requested durability.
 
 mod admission;
 mod apply;
@@ -25,53 +25,54 @@ use crate::engine::shared::{Cell, Shared};
 use commit::Attempt;
 pub use key::Logged;
 
-/// When a write counts as kept on this node's disk.
+/// Whether a write is synced to the local disk before or after the response.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Durability {
-    /// Synced within `sync_interval_ms`.
+    /// The write is acknowledged immediately, and synced within `sync_interval_ms`.
     #[default]
     Buffered,
-    /// Synced before the answer.
+    /// The write is synced before it is acknowledged.
     Synced,
 }
 
-/// How a command is to be carried out.
+/// The options for executing one command.
 #[derive(Debug, Clone, Default)]
 pub struct ExecuteOptions {
-    /// When to answer.
+    /// Whether the response waits until the write is synced to disk.
     pub durability: Durability,
-    /// Makes a retry harmless within the idempotency window, until this node restarts.
+    /// A client-chosen key that makes retries apply only once. It is remembered for the idempotency window,
+    /// or until this node restarts.
     pub idempotency_key: Option<Bytes>,
-    /// Replicas are to confirm the entry to this node.
+    /// Whether other replicas must confirm the write to this node.
     pub ack: bool,
-    /// The hash of the second part of the session id that the caller shows. The first part has
-    /// found the record.
+    /// The hash of the secret part of the session ID that the client presented. The other part of the ID
+    /// locates the record.
     pub shown: SecretHash,
-    /// What the session may hold, if that differs from the configured limits.
+    /// Session limits that override the configured ones.
     pub limits: Option<Arc<SessionLimits>>,
     /// The trace that the write belongs to.
     pub trace: Option<TraceParent>,
-    /// The key belongs to an id that was drawn at random for this command, so no record can have it: to create one
-    /// the disk needs not be asked.
+    /// Whether the session ID was randomly generated for this command. No record can exist for such an ID, so
+    /// a create skips the disk lookup.
     pub is_new_key: bool,
 }
 
-/// The outcome of a command.
+/// The result of a successfully executed command.
 #[derive(Debug, Clone)]
 pub struct Committed {
-    /// The answer.
+    /// The reply to the client.
     pub reply: Reply,
-    /// The dot of the write; none if nothing changed.
+    /// The ID of the write, or `None` if nothing changed.
     pub dot: Option<Dot>,
     /// The session's encoded state after the command.
     pub state: Bytes,
-    /// The highest writes that a reader of this record may have seen: the source of a causal token.
+    /// The highest writes that a reader of this record may have seen, from which a causal token is built.
     pub vector: VersionVector,
 }
 
 impl Committed {
-    /// The version vector that a replica must reach to have applied the write, or the earlier write
-    /// that had already done the work: the source of a receipt.
+    /// Returns the version vector that a replica must reach to have applied this command, for use in a
+    /// receipt. If the command changed nothing, the vector covers the earlier write that had the same effect.
     #[must_use]
     pub fn applied(&self) -> VersionVector {
         let found = match &self.reply {
@@ -83,11 +84,12 @@ impl Committed {
 }
 
 impl Engine {
-    /// Carries out a command: visible to readers at once, durable as asked.
+    /// Executes a command. The write is visible to readers immediately, and this returns once it has the
+    /// requested durability.
     ///
     /// # Errors
-    /// Nothing is changed, except for [`EngineError::Unsynced`], when the write is visible but not
-    /// acknowledged. While this node's clock is off, nothing is stamped: [`EngineError::NotReady`].
+    /// An error means that nothing changed, except for [`EngineError::Unsynced`], where the write is visible
+    /// but not acknowledged. Returns [`EngineError::NotReady`] while this node's clock is out of sync.
     pub async fn execute(
         &self,
         key: Key,
@@ -106,6 +108,8 @@ impl Engine {
             }
         };
         shared.committed(partition, cell, &command, &committed);
+        // A command that changed nothing may rely on an earlier write that is not durable yet, so it waits
+        // for that write. Touches, replay marks and lapses skip this wait.
         match (block, &command) {
             (Some(block), _) if options.durability == Durability::Synced => self.synced_block(block).await?,
             (Some(_), _) | (None, Command::Touch | Command::MarkReplay | Command::Lapse { .. }) => {}
@@ -114,9 +118,11 @@ impl Engine {
         Ok(committed)
     }
 
-    /// Carries out a command as a buffered write, if nothing has to be waited for. With the log block of the write, for
-    /// [`Self::synced_block`]; none if nothing was logged. None at all: nothing has changed, and [`Self::execute`] carries the
-    /// command out or says why not.
+    /// Executes a command as a buffered write, if that needs no waiting. Returns the result and the write's
+    /// log block, if it was logged, for [`Self::wait_for_block_sync`].
+    ///
+    /// Returns `None` if the command would have to wait or was rejected. Nothing has changed in that case,
+    /// and the caller should use [`Self::execute`].
     pub fn try_execute(
         &self,
         key: Key,
@@ -130,7 +136,8 @@ impl Engine {
         }
         let attempt = shared.with(cell, |state| shared.commit(state, key, command, options, None));
         let Ok(Attempt::Done(committed, block)) = attempt else { return None };
-        // A command that finds its work done may rest on a write that is not yet durable. A plain touch does not.
+        // A command that changed nothing may rely on an earlier write that is not durable yet. A plain touch
+        // never does.
         let may_answer = || match command {
             Command::Touch => true,
             Command::Update(update) if update.touch => {
@@ -145,10 +152,10 @@ impl Engine {
         Some((committed, block))
     }
 
-    /// Waits until the disk has a log block for good.
+    /// Waits until the given log block is synced to disk.
     ///
     /// # Errors
-    /// [`EngineError::Unsynced`]: the disk has failed.
+    /// Returns [`EngineError::Unsynced`] if the disk has failed.
     pub async fn synced_block(&self, block: u64) -> Result<(), EngineError> {
         if sojourn_model::injected_bug!(AcknowledgeBeforeSync) {
             return Ok(());
@@ -156,8 +163,8 @@ impl Engine {
         self.shared.log.synced(block).await.map_err(unsynced)
     }
 
-    /// Whether this node has made a write under an idempotency key since its start, as far as the
-    /// idempotency window reaches.
+    /// Returns whether this node has already executed a request with this idempotency key. Only requests
+    /// since startup and within the idempotency window count.
     #[must_use]
     pub fn has_done(&self, key: &Key, idempotency_key: &[u8]) -> bool {
         let Ok((_, cell)) = self.shared.cell_of(key) else { return false };
@@ -165,8 +172,8 @@ impl Engine {
         cell.state.lock().window.find(Window::call(key, idempotency_key), now_ms).is_some()
     }
 
-    /// Waits until an existing state is as durable as a write of the command's own would be. A
-    /// command whose work was already done, by any node, is acknowledged only then.
+    /// Waits until a record's current state has the requested durability. A command that changed nothing,
+    /// because some node already made the same change, is acknowledged only after this.
     async fn ensure_durable(
         &self,
         cell: &Cell,
@@ -174,6 +181,7 @@ impl Engine {
         durability: Durability,
     ) -> Result<(), EngineError> {
         let is_unlogged = cell.state.lock().is_unlogged(key);
+        // A state that was merged from a peer is not in the log, so only a checkpoint makes it durable.
         match (is_unlogged, self.shared.log.newest()) {
             (true, _) => self.shared.checkpointed_until(|| !cell.state.lock().is_unlogged(key)).await,
             (false, Some(block)) if durability == Durability::Synced => self.shared.log.synced(block).await,
@@ -183,11 +191,12 @@ impl Engine {
 }
 
 impl Shared {
-    /// Follows a command that may have begun or ended a session.
+    /// Updates the namespace usage if the command created or revoked a session, and then calls
+    /// `after_command`.
     fn committed(&self, partition: Partition, cell: &Cell, command: &Command, committed: &Committed) {
         if committed.dot.is_some() {
             match command {
-                // Principals and policies are no sessions.
+                // The global partition stores principals and policies, which do not count as sessions.
                 _ if partition == Partition::global(self.config.partition_count) => {}
                 Command::Create(create) => {
                     let bytes = committed.state.len() as u64;
@@ -204,7 +213,8 @@ impl Shared {
         self.after_command(cell, committed.dot);
     }
 
-    /// Follows every command: whoever waits for the partition looks again, and the cache stays within its bounds.
+    /// Wakes the partition's waiters if the command wrote anything, and evicts records if the cache is over
+    /// its limit.
     fn after_command(&self, cell: &Cell, written: Option<Dot>) {
         if written.is_some() {
             cell.advanced.notify_waiters();
@@ -213,13 +223,14 @@ impl Shared {
     }
 }
 
-/// Whether a record is known to be as durable as a write would make it, so that [`Engine::ensure_durable`] is not needed.
+/// Returns whether a record is already known to have the requested durability, so that
+/// [`Engine::ensure_durable`] can be skipped.
 fn is_durable(partition: &PartitionState, key: &Key, durability: Durability) -> bool {
     durability == Durability::Buffered && !partition.is_unlogged(key)
 }
 
-/// A failed sync is not reported as "not ready": a caller that is told so repeats the write at
-/// another node, although it may have taken effect here.
+/// Converts a sync failure into `EngineError::Unsynced`. A "not ready" error would make the client retry on
+/// another node, although the write may have taken effect here.
 fn unsynced(error: EngineError) -> EngineError {
     EngineError::Unsynced { detail: error.to_string() }
 }

@@ -1,4 +1,4 @@
-//! The origin and the timestamps of this node's writes.
+//! Provides the origin and the timestamps for this node's writes.
 
 use std::sync::atomic::Ordering;
 
@@ -8,18 +8,19 @@ use crate::engine::Engine;
 use crate::engine::shared::Shared;
 
 impl Engine {
-    /// Tells the engine which node it is. No write is admitted before.
+    /// Sets this node's replica ID. The engine rejects writes until it is set.
     pub fn set_replica(&self, replica: ReplicaId) {
         self.shared.replica.store(replica.0, Ordering::Release);
     }
 
-    /// The origin of writes made here: this node and this start. Replica 0 until it is set.
+    /// Returns the origin of local writes, which is this node's replica ID and incarnation. The replica ID is
+    /// 0 until it is set.
     #[must_use]
     pub fn origin(&self) -> Origin {
         self.shared.origin()
     }
 
-    /// The highest timestamp that this node has given to a write or has seen on one.
+    /// Returns the highest timestamp that this node has assigned to a write or received from a peer.
     #[must_use]
     pub fn last_stamp(&self) -> u64 {
         self.shared.clock.lock().last()
@@ -31,20 +32,21 @@ impl Shared {
         Origin { replica: ReplicaId(self.replica.load(Ordering::Acquire)), incarnation: self.incarnation }
     }
 
-    /// A timestamp for a write made now.
+    /// Returns a new timestamp for a local write at `now_ms`.
     pub(super) fn stamp(&self, now_ms: u64) -> u64 {
         let mut clock = self.clock.lock();
+        // Discard any lead that came from a wrong clock. Otherwise, peers would defer all later writes too.
         if let Some(ahead_max_ms) = self.ahead_max_ms() {
             clock.leave_future(now_ms, ahead_max_ms);
         }
         clock.tick(now_ms)
     }
 
-    /// How far ahead of the wall clock timestamps may be. Only while a majority of the clocks has
-    /// confirmed the wall clock: then a timestamp further ahead came from a clock that was wrong.
+    /// Returns how far timestamps may be ahead of the wall clock, in milliseconds. A timestamp further ahead
+    /// came from a wrong clock. Returns `None` unless a majority of clocks agrees with this node's clock.
     pub(super) fn ahead_max_ms(&self) -> Option<u64> {
-        // Twice the permitted offset: a peer's clock may be ahead by one, and the wall clock may be
-        // set back by one.
+        // Allow twice the maximum offset: a peer's clock may be ahead by that offset, and the local clock may
+        // be set back by as much.
         let ahead_max_ms = 2 * self.config.clock_offset_max_ms;
         (self.clock_guard.is_agreed() && !sojourn_model::injected_bug!(StampsStayAhead))
             .then_some(ahead_max_ms)

@@ -1,6 +1,6 @@
-//! Backpressure from replication: local writes wait while a replica of this region has too large a backlog.
+//! Applies backpressure from replication: local writes wait while a replica in this region is too far behind.
 //!
-//! Revocations and writes to the global partition never wait here, and neither do entries from peers.
+//! Revocations, writes to the global partition and entries from peers are never throttled.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,13 +14,14 @@ use crate::engine::shared::Shared;
 
 #[derive(Default)]
 pub(in crate::engine) struct Throttle {
-    /// On the monotonic clock, in microseconds; 0: writes are not throttled.
+    /// The end of the throttle on the monotonic clock, in microseconds, or 0 if writes are not throttled.
     until_us: AtomicU64,
     changed: Notify,
 }
 
 impl Engine {
-    /// Makes local writes wait until a time on the monotonic clock, or until the next call. Zero releases them.
+    /// Makes local writes wait until the monotonic clock reaches `until`. Each call replaces the previous
+    /// deadline, and zero releases the waiting writes.
     pub fn throttle(&self, until: Duration) {
         let throttle = &self.shared.throttle;
         throttle.until_us.store(u64::try_from(until.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
@@ -31,7 +32,7 @@ impl Engine {
 }
 
 impl Shared {
-    /// How long a command must still wait, if it must.
+    /// Returns how much longer `command` must wait, or `None` if it is not throttled.
     pub(super) fn throttled_for(&self, partition: Partition, command: &Command) -> Option<Duration> {
         let until_us = self.throttle.until_us.load(Ordering::Relaxed);
         if until_us == 0
@@ -49,10 +50,11 @@ impl Shared {
         }
         self.counters.throttled_writes.fetch_add(1, Ordering::Relaxed);
         loop {
-            // Created before the check, so that a release in between is not missed.
+            // Create the future before checking, so that a release in between is not missed.
             let released = self.throttle.changed.notified();
             let Some(left) = self.throttled_for(partition, command) else { return };
-            // A released writer goes ahead even if the throttle is set again, or newer writers could starve it.
+            // A released writer proceeds even if the throttle is set again. Otherwise, newer writers could
+            // starve it.
             if tokio::time::timeout(left, released).await.is_ok() {
                 return;
             }

@@ -1,4 +1,4 @@
-//! What was synced outlives the process, however that ends.
+//! Tests that synced data survives when the process is killed.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -7,7 +7,8 @@ use crate::store::{Batch, SledStore, Store, StoreConfig, Tree};
 
 const DIRECTORY: &str = "SOJOURN_TEST_STORE_DIRECTORY";
 
-/// The child: not a test, but started as one.
+/// The entry point of the child process. It is not a real test, but `run_and_kill` starts it through the test
+/// harness.
 #[test]
 #[ignore = "the killed child of the test below"]
 fn child_that_writes_until_it_is_killed() {
@@ -33,7 +34,7 @@ fn a_killed_process_loses_nothing_synced_and_no_part_of_a_batch() {
         let newest = store.last_before(Tree::Records, &[0xff; 9]).unwrap().unwrap().0;
         assert!(last <= newest, "a part of a batch is missing");
         let last = u64::from_be_bytes(last.try_into().unwrap());
-        // A later round writes the same blocks again, so older ones may be there beyond it.
+        // Each round rewrites the same keys from 0, so keys from an earlier round may exist beyond `last`.
         assert!(last >= synced, "synced up to {synced}, found {last}");
         for number in 0..=last {
             let value = store.get(Tree::Records, &number.to_be_bytes()).unwrap();
@@ -42,7 +43,8 @@ fn a_killed_process_loses_nothing_synced_and_no_part_of_a_batch() {
     }
 }
 
-/// Returns the number that the child last reported as synced.
+/// Runs the child process until it has reported `lines` syncs, and then kills it. Returns the last batch
+/// number that it reported.
 fn run_and_kill(directory: &std::path::Path, lines: usize) -> u64 {
     let mut child = Command::new(std::env::current_exe().unwrap())
         .args(["--ignored", "--nocapture", "--test-threads=1", "child_that_writes_until_it_is_killed"])

@@ -1,4 +1,4 @@
-//! What every [`Store`] keeps to, run on all of them.
+//! Contract tests that every [`Store`] implementation must pass.
 
 mod kill;
 mod model;
@@ -10,7 +10,7 @@ use sojourn_base::env::SharedRng;
 use super::keys::{BlockKey, KeyRange, StoreKey};
 use super::{Batch, Crash, SealedStore, SimDisk, SledStore, Store, StoreConfig, Tree};
 
-/// A disk that can be opened again and again; the one before must be dropped.
+/// A test disk that can be opened repeatedly. Drop the previous store before opening the disk again.
 trait Disk {
     fn open(&self) -> Arc<dyn Store>;
 }
@@ -55,7 +55,7 @@ fn put(store: &dyn Store, tree: Tree, key: &[u8], value: &[u8]) {
     store.apply(batch).unwrap();
 }
 
-/// Larger than anything a store keeps in one piece.
+/// Returns a value that is large enough for a store to split it into pieces.
 fn large(byte: u8) -> Vec<u8> {
     (0..100_000_u32).map(|i| byte ^ (i % 251) as u8).collect()
 }
@@ -146,7 +146,7 @@ fn what_was_synced_is_there_after_reopening(disk: &dyn Disk) {
     assert!(store.disk_bytes().unwrap() > 100_000);
 }
 
-/// The log has keys of its own, and batches that name nothing else.
+/// Checks that the log is keyed by block number, and that a batch cannot mix the log with other trees.
 fn blocks_are_kept_by_number(disk: &dyn Disk) {
     let store = disk.open();
     let key = |number: u64| BlockKey(number).encode();
@@ -181,7 +181,7 @@ fn blocks_are_kept_by_number(disk: &dyn Disk) {
     assert_eq!(store.get(Tree::Log, &key(255)).unwrap().unwrap(), large(255));
 }
 
-/// Readers see a large value as one of those that were written, never a mixture.
+/// Checks that a concurrent reader sees one complete version of a large value, and never a mix of two.
 fn readers_see_whole_values(disk: &dyn Disk) {
     let store = disk.open();
     put(&*store, Tree::Records, b"k", &large(0));

@@ -1,4 +1,4 @@
-//! A store against an ordered map.
+//! Model-based tests that compare a store with a `BTreeMap`.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ fn key() -> impl Strategy<Value = Vec<u8>> {
 }
 
 fn value() -> impl Strategy<Value = Vec<u8>> {
-    // Around the sizes at which values are cut, too.
+    // Include lengths near the sizes at which the store splits values.
     let length = prop_oneof![4 => 0..20_usize, 1 => 16_000..17_000_usize, 1 => 32_000..70_000_usize];
     (any::<u8>(), length).prop_map(|(byte, length)| (0..length).map(|i| byte.wrapping_add(i as u8)).collect())
 }
@@ -36,7 +36,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Runs random histories on both, comparing everything that can be read.
+/// Applies random operation sequences to a store and to a `BTreeMap`, and compares all read results.
 pub(super) fn it_behaves_like_a_map<D: Disk>(disk: impl Fn() -> D) {
     let mut runner = TestRunner::new(Config { cases: 16, failure_persistence: None, ..Config::default() });
     let histories = (proptest::collection::vec(step(), 0..12), key(), key(), 0..9_usize);

@@ -1,49 +1,50 @@
-//! Every key and value header of the store, on one page.
+//! The encodings of all store keys, and of the values in the `Meta` tree.
 //!
 //! | tree | key | value |
 //! |---|---|---|
-//! | Meta | [`MetaKey`], one byte | its own type below: version, content |
-//! | Log | [`BlockKey`]: block number, 8 bytes | version, block of the engine |
-//! | Records | [`RecordKey`]: partition 2, key 16 | version, encoded session |
-//! | Deltas | as Records | version, fragment of a session |
-//! | Partitions | [`PartitionKey`]: partition 2 | version, state of the engine |
-//! | Raft | [`RaftKey`]: kind 1, for the log its index 8 | version, openraft's own type |
+//! | Meta | [`MetaKey`] (1 byte) | version, then the content of one of the types below |
+//! | Log | [`BlockKey`]: block number (8 bytes) | version, log block |
+//! | Records | [`RecordKey`]: partition (2 bytes), key (16 bytes) | version, encoded session |
+//! | Deltas | same as Records | version, session fragment |
+//! | Partitions | [`PartitionKey`]: partition (2 bytes) | version, partition metadata |
+//! | Raft | [`RaftKey`]: kind (1 byte), log index if any (8 bytes) | version, openraft type |
 //!
-//! Numbers are big-endian, so that byte order is their order. Every value
-//! begins with a version of its own ([`frame`], [`unframe`]): a reader refuses
-//! one that it does not know, in place of misreading it.
+//! Numbers are big-endian, so that their byte order matches their numeric order. Every value starts with a
+//! version byte ([`frame`], [`unframe`]), so a reader rejects an unknown version instead of misreading it.
 
 use sojourn_model::session::{Key, Partition, ReplicaId};
 
 use super::{Batch, Store, StoreError, Tree};
 
-/// The format of all that is in the store, named in [`FormatVersion`]. A release opens its own and all earlier ones.
+/// The current data format, which is stored in [`FormatVersion`]. A release can open its own format and all
+/// earlier ones.
 ///
-/// 4 was that of stores with a key of their own ([`WrappedKeys`]). 5 has [`Tree::Deltas`], without which an earlier release
-/// would read large sessions as they once were, and applies large batches in smaller pieces. 6 has records with a
-/// generation, which an earlier release cannot decode. 7 has retired origins in the metadata of partitions, and zones in
-/// the membership.
+/// - Format 4 adds disk keys ([`WrappedKeys`]).
+/// - Format 5 adds [`Tree::Deltas`], without which an earlier release would read stale versions of large
+///   sessions. It also applies large batches in smaller chunks.
+/// - Format 6 adds generations to records, which an earlier release cannot decode.
+/// - Format 7 adds retired origins to the partition metadata, and zones to the membership.
 pub const FORMAT_VERSION: u32 = 7;
 
-/// The version byte of every value so far.
+/// The version byte that [`frame`] puts at the start of a value.
 pub const VALUE_VERSION: u8 = 1;
 
 /// A half-open range of encoded keys, for [`super::Store::scan`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRange {
-    /// The first key.
+    /// The inclusive lower bound of the range.
     pub from: Vec<u8>,
-    /// The first key behind.
+    /// The exclusive upper bound of the range.
     pub to: Vec<u8>,
 }
 
-/// Puts the version before a value.
+/// Returns `payload` with the version byte prepended.
 #[must_use]
 pub fn frame(payload: &[u8]) -> Vec<u8> {
     [&[VALUE_VERSION], payload].concat()
 }
 
-/// Takes the version off a value; `place` says in an error where it was found.
+/// Checks and strips a value's version byte. `place` describes the value's location for error messages.
 pub fn unframe<'a>(place: &str, value: &'a [u8]) -> Result<&'a [u8], StoreError> {
     match value.split_first() {
         Some((&VALUE_VERSION, payload)) => Ok(payload),
@@ -54,47 +55,47 @@ pub fn unframe<'a>(place: &str, value: &'a [u8]) -> Result<&'a [u8], StoreError>
     }
 }
 
-/// A key of one tree.
+/// A typed key for one of the store's trees.
 pub trait StoreKey: Sized {
-    /// The tree it belongs to.
+    /// The tree that this key type belongs to.
     const TREE: Tree;
 
-    /// Its bytes.
+    /// Encodes the key as it is stored in the tree.
     fn encode(&self) -> Vec<u8>;
 
-    /// From its bytes; `Corrupt` if they are no such key.
+    /// Decodes a stored key. Returns a `Corrupt` error if `bytes` is not a valid key of this type.
     fn decode(bytes: &[u8]) -> Result<Self, StoreError>;
 }
 
-/// Keys of [`Tree::Meta`].
+/// The keys of [`Tree::Meta`]. Each key stores a value of the type with the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum MetaKey {
-    /// [`FormatVersion`].
+    /// The key of the data format number, [`FormatVersion`].
     FormatVersion = 1,
-    /// [`StoreId`].
+    /// The key of the store's random ID, [`StoreId`].
     StoreId = 2,
-    /// [`Incarnation`].
+    /// The key of the node's latest [`Incarnation`].
     Incarnation = 3,
-    /// [`LatestStart`].
+    /// The key of the latest startup time, [`LatestStart`].
     LatestStart = 4,
-    /// [`ClusterId`].
+    /// The key of the [`ClusterId`] that this store belongs to.
     ClusterId = 5,
-    /// [`ReplicaId`].
+    /// The key of the node's [`ReplicaId`].
     ReplicaId = 6,
-    /// [`NodeName`].
+    /// The key of the node's name, [`NodeName`].
     NodeName = 7,
-    /// [`SealSalts`].
+    /// The key of the salts for deriving data keys, [`SealSalts`].
     SealSalts = 8,
-    /// [`ConfiguredWeight`].
+    /// The key of the last reported node weight, [`ConfiguredWeight`].
     ConfiguredWeight = 9,
-    /// [`SealFingerprint`].
+    /// The key of the cluster key's fingerprint, [`SealFingerprint`].
     SealFingerprint = 10,
-    /// [`Contacts`].
+    /// The key of the saved peer addresses, [`Contacts`].
     Contacts = 11,
-    /// [`WrappedKeys`].
+    /// The key of the encrypted data keys, [`WrappedKeys`].
     WrappedKeys = 12,
-    /// [`RestoredSnapshot`].
+    /// The key of the disk rollback marker, [`RestoredSnapshot`].
     RestoredSnapshot = 13,
 }
 
@@ -126,21 +127,21 @@ impl StoreKey for MetaKey {
     }
 }
 
-/// Key of [`Tree::Log`]: the number of a block, growing.
+/// A key of [`Tree::Log`], which is a block number. Newer blocks have higher numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BlockKey(pub u64);
 
 impl BlockKey {
-    /// The length of its encoding.
+    /// The length of an encoded key, in bytes.
     pub const BYTES: usize = 8;
 
-    /// The blocks from one number up to, not including, another.
+    /// Returns the key range of the blocks numbered `from..to`.
     #[must_use]
     pub fn range(from: u64, to: u64) -> KeyRange {
         KeyRange { from: Self(from).encode(), to: Self(to).encode() }
     }
 
-    /// Behind every block, for [`super::Store::last_before`].
+    /// Returns an upper bound that sorts after every block key, for use with [`super::Store::last_before`].
     #[must_use]
     pub fn end() -> Vec<u8> {
         behind(Self(u64::MAX).encode())
@@ -159,20 +160,21 @@ impl StoreKey for BlockKey {
     }
 }
 
-/// Key of [`Tree::Records`]: a session within its partition.
+/// A key of [`Tree::Records`], which consists of a partition and a session key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RecordKey {
-    /// The partition.
+    /// The partition that the record belongs to.
     pub partition: Partition,
-    /// The session.
+    /// The record's session key.
     pub key: Key,
 }
 
 impl RecordKey {
-    /// The length of its encoding.
+    /// The length of an encoded key, in bytes.
     pub const BYTES: usize = 18;
 
-    /// All records of a partition, or those after a key.
+    /// Returns the key range of all records in `partition`. If `after` is set, the range includes only
+    /// greater keys.
     #[must_use]
     pub fn range(partition: Partition, after: Option<Key>) -> KeyRange {
         let from = match after {
@@ -197,15 +199,15 @@ impl StoreKey for RecordKey {
     }
 }
 
-/// Key of [`Tree::Partitions`].
+/// A key of [`Tree::Partitions`], which is a partition number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PartitionKey(pub Partition);
 
 impl PartitionKey {
-    /// The length of its encoding.
+    /// The length of an encoded key, in bytes.
     pub const BYTES: usize = 2;
 
-    /// Every partition.
+    /// Returns the key range that covers all partitions.
     #[must_use]
     pub fn range() -> KeyRange {
         KeyRange { from: Vec::new(), to: behind(Self(Partition(u16::MAX)).encode()) }
@@ -225,33 +227,33 @@ impl StoreKey for PartitionKey {
     }
 }
 
-/// Keys of [`Tree::Raft`].
+/// The keys under which Raft's state is stored in [`Tree::Raft`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RaftKey {
-    /// The last vote.
+    /// The key of the node's latest Raft vote.
     Vote,
-    /// The last committed log id.
+    /// The key of the last committed log ID.
     Committed,
-    /// The last purged log id.
+    /// The key of the last purged log ID.
     LastPurged,
-    /// The applied state and its log id.
+    /// The key of the state machine and its last applied log ID.
     StateMachine,
-    /// The last snapshot.
+    /// The key of the latest Raft snapshot.
     Snapshot,
-    /// One entry of the log, by its index.
+    /// The key of the Raft log entry with this index.
     Log(u64),
 }
 
 const RAFT_LOG: u8 = 16;
 
 impl RaftKey {
-    /// The log's entries from one index up to, not including, another.
+    /// Returns the key range of the Raft log entries with indexes `from..to`.
     #[must_use]
     pub fn log_range(from: u64, to: u64) -> KeyRange {
         KeyRange { from: Self::Log(from).encode(), to: Self::Log(to).encode() }
     }
 
-    /// Behind every entry of the log.
+    /// Returns an upper bound that sorts after the key of every Raft log entry.
     #[must_use]
     pub fn log_end() -> Vec<u8> {
         behind(Self::Log(u64::MAX).encode())
@@ -288,83 +290,83 @@ impl StoreKey for RaftKey {
     }
 }
 
-/// A value of [`Tree::Meta`].
+/// A typed value that is stored under a fixed key in [`Tree::Meta`].
 pub trait MetaValue: Sized {
-    /// Its key.
+    /// The key under which the value is stored.
     const KEY: MetaKey;
 
-    /// Its bytes, version included.
+    /// Encodes the value, including its version byte.
     fn encode(&self) -> Vec<u8>;
 
-    /// From its bytes; `Corrupt` if they are no such value.
+    /// Decodes a stored value. Returns a `Corrupt` error if `bytes` is not a valid value of this type.
     fn decode(bytes: &[u8]) -> Result<Self, StoreError>;
 
-    /// As it is in the store; none if it was never written.
+    /// Reads the value from `store`. Returns `None` if it was never written.
     ///
     /// # Errors
-    /// The store fails, or holds no such value there.
+    /// Fails if the read fails, or if the stored value is invalid.
     fn get(store: &dyn Store) -> Result<Option<Self>, StoreError> {
         store.get(Tree::Meta, &Self::KEY.encode())?.map(|value| Self::decode(&value)).transpose()
     }
 
-    /// Has a batch write it.
+    /// Adds a write of this value to `batch`.
     fn put(&self, batch: &mut Batch) {
         batch.put(Tree::Meta, Self::KEY.encode(), self.encode());
     }
 }
 
-/// The version of the encodings in this store.
+/// The version number of the store's data format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FormatVersion(pub u32);
 
-/// 16 random bytes, drawn when the store was created.
+/// The store's unique ID, which consists of 16 random bytes that are generated when the store is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreId(pub [u8; 16]);
 
-/// The number of this start of the node, from 1.
+/// The number that identifies the node's latest run. It increases by a random step at every startup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Incarnation(pub u32);
 
-/// The latest wall clock at which the store was opened, in milliseconds since the Unix epoch.
+/// The latest wall clock time at which the store was opened, in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LatestStart(pub u64);
 
-/// Tells the next start that the store was restored from an old snapshot.
+/// A marker that tells the next run that the store was restored from an old disk snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestoredSnapshot {
-    /// It is too old to be used.
+    /// Whether the snapshot is older than the tombstone retention period, and therefore must not be used.
     pub is_outdated: bool,
 }
 
-/// The cluster that this store belongs to.
+/// The ID of the cluster that this store belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterId(pub String);
 
-/// The name of the node.
+/// The name of the node that this store belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeName(pub String);
 
-/// The weight in the node's configuration when it last told the cluster one.
+/// The configured weight that the node last reported to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConfiguredWeight(pub u32);
 
-/// A random salt for each start, in order: `sealed` derives its keys from them.
+/// One random salt per startup, in startup order. The store's data keys are derived from these salts.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SealSalts(pub Vec<[u8; 16]>);
 
-/// The fingerprint of the cluster key that values are sealed with.
+/// The fingerprint of the cluster key that protects this store's values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SealFingerprint(pub Vec<u8>);
 
-/// The sealing key of each start, in order, each wrapped with the key of this disk: see `sealed`.
+/// The data key of each startup, in startup order. Each key is encrypted (wrapped) with the disk key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WrappedKeys(pub Vec<[u8; 60]>);
 
-/// Where other nodes are, as the membership encodes it.
+/// The saved addresses of other nodes, in the membership module's encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contacts(pub Vec<u8>);
 
-/// Fixed-size values: a number or bytes.
+/// Implements `MetaValue` for a type, given its key and the functions that encode and decode its payload.
 macro_rules! meta_value {
     ($type:ty, $key:ident, $encode:expr, $decode:expr) => {
         impl MetaValue for $type {
@@ -422,7 +424,7 @@ meta_value!(WrappedKeys, WrappedKeys, |it| it.0.concat(), |bytes| {
 meta_value!(SealFingerprint, SealFingerprint, |it| it.0.clone(), |bytes| Some(Self(bytes.to_vec())));
 meta_value!(Contacts, Contacts, |it| it.0.clone(), |bytes| Some(Self(bytes.to_vec())));
 
-/// The first byte string behind a key.
+/// Returns the smallest byte string that sorts after `key`.
 fn behind(mut key: Vec<u8>) -> Vec<u8> {
     key.push(0);
     key

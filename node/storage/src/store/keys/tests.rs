@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use super::*;
 
 fn record_key() -> impl Strategy<Value = RecordKey> {
-    // Few different bytes, so that keys often share a beginning.
+    // Use few distinct bytes, so that keys often share a prefix.
     let byte = prop_oneof![Just(0_u8), Just(1), Just(0xff), any::<u8>()];
     let partition = prop_oneof![Just(0), Just(1), Just(255), Just(256), Just(u16::MAX)];
     (partition, proptest::array::uniform16(byte))
@@ -29,7 +29,8 @@ fn meta_key() -> impl Strategy<Value = MetaKey> {
     (1..=11_u8).prop_map(|byte| MetaKey::decode(&[byte]).unwrap())
 }
 
-/// Comes back as it was, and sorts in bytes as it sorts in meaning.
+/// Asserts that `a` survives an encoding round trip, and that the encodings of `a` and `b` sort like the keys
+/// themselves.
 fn check<K: StoreKey + Ord + std::fmt::Debug>(a: &K, b: &K) {
     assert_eq!(&K::decode(&a.encode()).unwrap(), a);
     assert_eq!(a.encode().cmp(&b.encode()), a.cmp(b));

@@ -1,11 +1,14 @@
-//! PURE. What the files of the log consist of.
+//! The frame format of the log files.
 //!
-//! A frame is: mark 4 bytes, kind 1, sequence 8, synced 8, block number 8, length 4, XXH3 (64 bits) of all of that;
-//! then the block, and its XXH3 (64 bits). Numbers are big-endian.
+//! A frame's header consists of a magic number (4 bytes), kind (1), `sequence` (8), `synced_below` (8), block
+//! number (8), block length (4) and a 64-bit XXH3 checksum of those fields. The block and its own checksum
+//! follow. Numbers are big-endian.
 //!
-//! Frames are numbered in the order in which they are written (`sequence`). Each names the first one that was not yet
-//! known to survive a power loss when it was written (`synced`). That tells damage from an interrupted write: of what
-//! comes before `synced` everything was whole once.
+//! `sequence` numbers the frames in write order. `synced_below` is the first frame that was not yet known to
+//! be durable when this frame was written. It distinguishes corruption from a torn write, because every
+//! earlier frame was once complete on disk.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -14,16 +17,16 @@ const HASH_BYTES: usize = 8;
 const FIELDS_BYTES: usize = 4 + 1 + 8 + 8 + 8 + 4;
 const HEAD_BYTES: usize = FIELDS_BYTES + HASH_BYTES;
 
-/// What a frame does.
+/// Whether a frame writes or removes a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Writes a block, in the place of an earlier one with its number.
+    /// Writes a block, replacing any earlier block with the same number.
     Block = 1,
     /// Removes a block.
     Removal = 2,
 }
 
-/// What stands before a block.
+/// The header that precedes the block in a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) kind: Kind,
@@ -32,26 +35,26 @@ pub(super) struct Head {
     pub(super) number: u64,
 }
 
-/// A frame that was found in a file.
+/// A frame that was found while scanning a log file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Found {
     pub(super) head: Head,
-    /// Where the frame begins.
+    /// The byte offset of the frame within the file.
     pub(super) offset: usize,
-    /// The length of its block.
+    /// The length of the frame's block, in bytes.
     pub(super) bytes: usize,
-    /// The block is as it was written.
+    /// Whether the block is complete and matches its checksum.
     pub(super) is_whole: bool,
 }
 
 impl Found {
-    /// Where its block begins.
+    /// Returns the byte offset of the frame's block within the file.
     pub(super) fn block_offset(&self) -> usize {
         self.offset + HEAD_BYTES
     }
 }
 
-/// A frame around a block that stays where it is.
+/// A frame that is ready to be written. It borrows its block to avoid a copy.
 pub(super) struct Frame<'b> {
     head: Vec<u8>,
     block: &'b [u8],
@@ -71,35 +74,37 @@ impl<'b> Frame<'b> {
         Self { head, block, hash: xxh3_64(block).to_be_bytes() }
     }
 
-    /// What stands before the block, the block, and what stands behind it.
+    /// Returns the header, the block and the checksum, for a vectored write.
     pub(super) fn parts(&self) -> [&[u8]; 3] {
         [&self.head, self.block, &self.hash]
     }
 }
 
-/// Takes the hash off a block that was read with it; none if the block is damaged.
+/// Verifies and strips the checksum at the end of `block`. Returns `None` if the block is corrupt.
 pub(super) fn check(mut block: Vec<u8>) -> Option<Vec<u8>> {
     let is_whole = is_whole(&block);
     block.truncate(block.len().saturating_sub(HASH_BYTES));
     is_whole.then_some(block)
 }
 
-/// Whether a block that is followed by its hash is as it was written.
+/// Returns whether `block` ends with a checksum that matches its content.
 fn is_whole(block: &[u8]) -> bool {
     let hashed = block.split_last_chunk::<HASH_BYTES>();
     hashed.is_some_and(|(content, hash)| xxh3_64(content).to_be_bytes() == *hash)
 }
 
-/// How many bytes [`check`] takes for a block.
+/// Returns the length of a block plus its checksum, which is the input length for
+/// [`verify_and_strip_checksum`].
 pub(super) fn checked_bytes(block_bytes: usize) -> usize {
     block_bytes + HASH_BYTES
 }
 
-/// The frames of a file. What is damaged is passed over, up to the next head.
+/// Returns all frames in a file's contents. Corrupt data is skipped up to the next valid header.
 pub(super) fn read(file: &[u8]) -> Vec<Found> {
     let mut found = Vec::new();
     let mut at = 0;
     while let Some(frame) = next(file, at) {
+        // A torn block may be shorter than its header says, so resume the search right after the header.
         at = if frame.is_whole {
             frame.block_offset() + checked_bytes(frame.bytes)
         } else {
@@ -110,7 +115,7 @@ pub(super) fn read(file: &[u8]) -> Vec<Found> {
     found
 }
 
-/// The first frame at or after a place.
+/// Returns the first frame with a valid header at or after the offset `from`.
 fn next(file: &[u8], from: usize) -> Option<Found> {
     let heads = file.get(from..)?.windows(HEAD_BYTES).enumerate();
     let (ahead, (head, bytes)) = heads
@@ -123,7 +128,7 @@ fn next(file: &[u8], from: usize) -> Option<Found> {
     Some(Found { head, offset, bytes, is_whole })
 }
 
-/// A head and the length of its block; none if these bytes are no head.
+/// Decodes a frame header and the length of its block. Returns `None` if the bytes are not a valid header.
 fn decode(head: &[u8]) -> Option<(Head, usize)> {
     let (fields, hash) = head.split_last_chunk::<HASH_BYTES>()?;
     if xxh3_64(fields).to_be_bytes() != *hash {

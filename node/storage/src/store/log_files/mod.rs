@@ -1,13 +1,13 @@
-//! The replication log, in append-only files beside the database.
+//! Stores the replication log in append-only files, outside the database.
 //!
 //! ```text
-//! log/00000000000000000001   frames (see `frame`), the first one with this sequence
-//! log/00000000000000004711   the next file, begun when the one before had its size
+//! log/00000000000000000001   frames (see `frame`), starting at this sequence number
+//! log/00000000000000004711   the next file, started when the previous one was full
 //! ```
 //!
-//! A write goes to the end of the newest file, and nothing that is written is ever changed: a block that is written
-//! again, or removed, gets another frame. The oldest file goes once none of its blocks counts any more. Since files go
-//! in this order alone, no earlier state of a block can come back at a start.
+//! Writes are appended to the newest file, and written data is never modified. Rewriting or removing a block
+//! appends another frame. The oldest file is deleted once it has no live blocks. Files are deleted strictly
+//! oldest first, so an old version of a block cannot reappear after a restart.
 
 mod frame;
 mod open;
@@ -25,10 +25,10 @@ use self::frame::{Frame, Head, Kind};
 use super::StoreError;
 use super::files::{io, sync_directory, write_all_vectored};
 
-/// A file that has this size gets no more frames.
+/// The size at which a log file is closed and a new one is started, in bytes.
 const FILE_BYTES: u64 = 8 << 20;
 
-/// The log of one store.
+/// The append-only files that contain a store's replication log.
 pub(super) struct LogFiles {
     directory: PathBuf,
     state: Mutex<State>,
@@ -36,27 +36,27 @@ pub(super) struct LogFiles {
 
 #[derive(Default)]
 struct State {
-    /// By the sequence of their first frame.
+    /// The log files, by the sequence number of their first frame.
     files: BTreeMap<u64, Size>,
-    /// By block number.
+    /// The location of each live block, by block number.
     blocks: BTreeMap<u64, Place>,
-    /// The newest file, if this process has begun it.
+    /// The file that receives new frames. It is `None` until this process first writes to the log.
     open: Option<Arc<File>>,
-    /// The sequence of the next frame.
+    /// The sequence number of the next frame.
     next: u64,
-    /// All frames before this one survive a power loss.
+    /// All frames with a lower sequence number are synced to disk.
     synced: u64,
 }
 
-/// What a file holds.
+/// The size of a log file, and the number of live blocks in it.
 #[derive(Default)]
 struct Size {
     bytes: u64,
-    /// How many of its blocks count.
+    /// The number of blocks in the file that have not been rewritten or removed.
     blocks: usize,
 }
 
-/// Where a block is.
+/// The location of a block within the log files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Place {
     file: u64,
@@ -65,7 +65,7 @@ struct Place {
 }
 
 impl LogFiles {
-    /// The block of a number.
+    /// Reads a block and verifies its checksum. Returns `None` if no block has this number.
     fn block(&self, number: u64) -> Result<Option<Vec<u8>>, StoreError> {
         loop {
             let Some(place) = self.state.lock().blocks.get(&number).copied() else { return Ok(None) };
@@ -73,7 +73,8 @@ impl LogFiles {
                 Ok(read) => {
                     return frame::check(read).map(Some).ok_or_else(|| corrupt(number));
                 }
-                // The file may have gone since the look, and the block with it.
+                // The file may have been deleted since the lookup. In that case, the block was rewritten or
+                // removed, so look it up again.
                 Err(error) if error.kind() == ErrorKind::NotFound => {
                     if self.state.lock().blocks.get(&number) == Some(&place) {
                         return Err(io("reading the log")(error));
@@ -85,7 +86,7 @@ impl LogFiles {
         }
     }
 
-    /// The numbers of the blocks from one up to, not including, another: at most `items_max`.
+    /// Returns up to `items_max` block numbers in `from..to`, in ascending order.
     fn numbers(&self, from: u128, to: u128, items_max: usize) -> Vec<u64> {
         let Ok(from) = u64::try_from(from) else { return Vec::new() };
         let state = self.state.lock();
@@ -93,13 +94,14 @@ impl LogFiles {
         numbers.take_while(|number| u128::from(*number) < to).take(items_max).collect()
     }
 
-    /// The number of the last block below another.
+    /// Returns the highest block number that is below `to`.
     fn last_number_before(&self, to: u128) -> Option<u64> {
         let state = self.state.lock();
         state.blocks.keys().rev().copied().find(|number| u128::from(*number) < to)
     }
 
-    /// Writes blocks; none removes one.
+    /// Appends one frame per change. Each change is a block number and the block's content, or `None` to
+    /// remove the block.
     fn write<'c>(&self, changes: &'c [(u64, Option<Vec<u8>>)]) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         let (number, file) = self.newest(&mut state)?;
@@ -122,7 +124,7 @@ impl LogFiles {
         self.remove_old(&mut state)
     }
 
-    /// Makes all that is written survive a power loss.
+    /// Syncs all frames that have been written so far to disk.
     pub(super) fn sync(&self) -> Result<(), StoreError> {
         let (file, next) = {
             let state = self.state.lock();
@@ -131,25 +133,27 @@ impl LogFiles {
                 _ => return Ok(()),
             }
         };
-        // Writers go on meanwhile.
+        // Sync without the lock, so that writers can continue. Only the frames written before this point are
+        // then marked as synced.
         file.sync_data().map_err(io("syncing the log"))?;
         let mut state = self.state.lock();
         state.synced = state.synced.max(next);
         Ok(())
     }
 
-    /// Bytes that the files take.
+    /// Returns the total size of the log files, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.state.lock().files.values().map(|size| size.bytes).sum()
     }
 
-    /// The file that takes the next frame.
+    /// Returns the file that receives the next frame, and its number. Starts a new file if there is no active
+    /// file or it is full.
     fn newest(&self, state: &mut State) -> Result<(u64, Arc<File>), StoreError> {
         if let (Some((number, size)), Some(file)) = (state.files.last_key_value(), &state.open) {
             if size.bytes < FILE_BYTES {
                 return Ok((*number, Arc::clone(file)));
             }
-            // Only the newest file may have frames that a power loss takes.
+            // Sync the full file first, so that only the newest file can lose frames in a power loss.
             file.sync_data().map_err(io("syncing the log"))?;
             state.synced = state.next;
         }
@@ -185,7 +189,8 @@ impl LogFiles {
 }
 
 impl State {
-    /// Notes where a block is from now on; none if it is removed.
+    /// Sets a block's location, or removes the block if `location` is `None`. Updates the files' live block
+    /// counts.
     fn set(&mut self, number: u64, place: Option<Place>) {
         if let Some(place) = place {
             self.files.entry(place.file).or_default().blocks += 1;

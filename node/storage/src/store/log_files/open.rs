@@ -1,8 +1,8 @@
-//! Finds out what the files of the log hold after a start.
+//! Recovers the log files at startup.
 //!
-//! Frames that were not synced before a power loss may be there in part, and a later one without an earlier one. From
-//! the first that is missing or damaged on, they are cut off. What was synced and is damaged now has suffered on the
-//! disk: it alone is lost.
+//! After a power loss, unsynced frames may be incomplete, and a later frame may exist without an earlier one.
+//! The log is truncated at the first unsynced frame that is missing or corrupt. If a synced frame is corrupt,
+//! the disk damaged it later, and only that frame is lost.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -14,11 +14,11 @@ use super::{LogFiles, Place, Size, State};
 use crate::store::StoreError;
 use crate::store::files::{io, sync_directory};
 
-/// A frame, and the file that it is in.
+/// A scanned frame, paired with the number of the file that contains it.
 type InFile = (u64, Found);
 
 impl LogFiles {
-    /// Opens the log in a directory, which is made if it is missing.
+    /// Opens the log in `directory`, and creates the directory if it does not exist.
     pub(in crate::store) fn open(directory: &Path) -> Result<Self, StoreError> {
         fs::create_dir_all(directory).map_err(io("creating the log directory"))?;
         if let Some(parent) = directory.parent() {
@@ -41,19 +41,21 @@ impl LogFiles {
             state.set(found.head.number, (found.head.kind == Kind::Block).then_some(place));
         }
         let last = frames.iter().map(|(_, found)| found.head.sequence).max().unwrap_or_default();
-        // A file without a readable frame still has its name.
+        // A file without readable frames still uses up its number, so the next file needs a higher one.
         state.next = (last + 1).max(state.files.keys().next_back().map_or(1, |number| number + 1));
         state.synced = state.next;
         log.remove_old(&mut state)?;
         if let Some(newest) = state.files.keys().next_back() {
-            // A process that was killed may have left frames that the system has yet to write.
+            // A killed process may have left frames in the page cache. Sync them, because they now count as
+            // durable.
             File::open(log.path(*newest)).and_then(|file| file.sync_all()).map_err(io("syncing the log"))?;
         }
         *log.state.lock() = state;
         Ok(log)
     }
 
-    /// Removes the frames from one on, so that no later start takes them for whole.
+    /// Truncates the log at `frames[first_torn]`, so that a later startup cannot mistake the discarded frames
+    /// for valid ones.
     fn cut_off(&self, state: &mut State, frames: &[InFile], cut: usize) -> Result<(), StoreError> {
         let Some((number, first)) = frames.get(cut) else { return Ok(()) };
         sojourn_base::info!(
@@ -72,7 +74,7 @@ impl LogFiles {
     }
 }
 
-/// The first frame from which on an interrupted write has left the log in disorder.
+/// Returns the index of the first unsynced frame that is torn or follows a missing frame, if there is one.
 fn interrupted(frames: &[InFile]) -> Option<usize> {
     let synced = frames.iter().map(|(_, found)| found.head.synced).max()?;
     let mut expected = synced;
@@ -84,7 +86,8 @@ fn interrupted(frames: &[InFile]) -> Option<usize> {
     })
 }
 
-/// The files of the log, by the sequence of their first frame.
+/// Returns the numbers of the log files in ascending order. A file's number is the sequence number of its
+/// first frame.
 fn numbers(directory: &Path) -> Result<Vec<u64>, StoreError> {
     let mut numbers = Vec::new();
     for entry in fs::read_dir(directory).map_err(io("listing the log files"))? {

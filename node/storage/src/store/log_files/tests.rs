@@ -21,7 +21,7 @@ fn files(directory: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Cuts or damages the newest file at a place.
+/// Applies `modify` to the contents of the newest log file, to truncate or corrupt it.
 fn damage(directory: &Path, how: impl Fn(&mut Vec<u8>)) {
     let newest = files(directory).pop().unwrap();
     let mut bytes = fs::read(&newest).unwrap();
@@ -40,7 +40,7 @@ fn blocks_outlive_restarts_and_old_files_go_with_their_last_block() {
         for number in round * 10..round * 10 + 10 {
             write(&log, number, number as u8, 1 << 20);
             expected.insert(number, (number as u8, 1 << 20));
-            // Written again, as a block is whose partition was released.
+            // Rewrite an earlier block, as the cleanup of a released partition does.
             if let Some(earlier) = number.checked_sub(12) {
                 write(&log, earlier, 200, 10);
                 expected.insert(earlier, (200, 10));
@@ -94,7 +94,7 @@ fn what_was_written_after_a_torn_block_does_not_come_back() {
     let log = LogFiles::open(directory.path()).unwrap();
     (1..=4).for_each(|number| write(&log, number, 1, 1_000));
     drop(log);
-    // The system had written the later pages first.
+    // Simulate the operating system writing later pages before earlier ones.
     damage(directory.path(), |bytes| bytes[1_500..1_600].fill(0));
     for _ in 0..2 {
         let log = LogFiles::open(directory.path()).unwrap();

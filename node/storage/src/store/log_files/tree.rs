@@ -1,16 +1,16 @@
-//! The log as one of the store's trees: by encoded keys.
+//! Exposes the log files as a store tree, whose keys are encoded block numbers.
 
 use super::LogFiles;
 use crate::store::keys::{BlockKey, StoreKey};
 use crate::store::{Batch, Entry, StoreError};
 
 impl LogFiles {
-    /// As [`crate::store::Store::get`].
+    /// Implements [`crate::store::Store::get`] for the log tree.
     pub(in crate::store) fn get(&self, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.block(BlockKey::decode(key)?.0)
     }
 
-    /// As [`crate::store::Store::scan`].
+    /// Implements [`crate::store::Store::scan`] for the log tree.
     pub(in crate::store) fn scan(
         &self,
         from: &[u8],
@@ -19,13 +19,13 @@ impl LogFiles {
     ) -> Result<Vec<Entry>, StoreError> {
         let mut entries = Vec::new();
         for number in self.numbers(bound(from), bound(to), items_max) {
-            // One that has gone since the look is left out.
+            // A block that was removed since the numbers were listed is skipped.
             entries.extend(self.block(number)?.map(|block| (BlockKey(number).encode(), block)));
         }
         Ok(entries)
     }
 
-    /// As [`crate::store::Store::last_before`].
+    /// Implements [`crate::store::Store::last_before`] for the log tree.
     pub(in crate::store) fn last_before(&self, to: &[u8]) -> Result<Option<Entry>, StoreError> {
         while let Some(number) = self.last_number_before(bound(to)) {
             if let Some(block) = self.block(number)? {
@@ -35,7 +35,8 @@ impl LogFiles {
         Ok(None)
     }
 
-    /// As [`crate::store::Store::apply`]; a power loss may keep the first changes of the batch alone.
+    /// Implements [`crate::store::Store::apply`] for the log tree. The batch is not atomic: a power loss may
+    /// keep only its first changes.
     pub(in crate::store) fn apply(&self, batch: Batch) -> Result<(), StoreError> {
         let number = |(_, key, block): (_, Vec<u8>, _)| Ok((BlockKey::decode(&key)?.0, block));
         let changes: Vec<_> = batch.changes.into_iter().map(number).collect::<Result<_, StoreError>>()?;
@@ -43,7 +44,8 @@ impl LogFiles {
     }
 }
 
-/// The first number whose key is not below these bytes, which may be no key.
+/// Returns the lowest block number whose key sorts at or after `bytes`, which need not be a valid key. The
+/// result is a `u128` because it can exceed `u64::MAX`.
 fn bound(bytes: &[u8]) -> u128 {
     let (number, rest) = bytes.split_at(bytes.len().min(BlockKey::BYTES));
     let mut padded = [0; BlockKey::BYTES];

@@ -1,14 +1,16 @@
-//! Seals values with AES-256-GCM before they reach a disk.
+//! Encryption at rest, which encrypts values with AES-256-GCM before they reach the disk.
 //!
-//! A sealed value is: format 1 byte, start 4, counter 8, ciphertext, tag 16.
-//! Start and counter are the nonce. Each start of the store draws a random salt,
-//! keeps it in [`Tree::Meta`], synced before the first seal, and seals with a key
-//! of its own derived from it. So no key meets a nonce twice, not after a crash,
-//! not when a disk is cloned or an old copy is restored.
-//! Format, tree and key are authenticated with the value: one that was changed,
-//! or moved to another key, does not open.
+//! An encrypted value consists of a format byte, a key index (4 bytes), a counter (8 bytes), the ciphertext
+//! and a tag (16 bytes). The key index and the counter form the nonce.
 //!
-//! A disk may have a key of its own (`own_key`), which can be replaced.
+//! Every startup derives a new data key from a random salt, which is stored in [`Tree::Meta`] and synced
+//! before the first encryption. A nonce is therefore never reused with the same key, even after a crash, or
+//! on a cloned or restored disk.
+//!
+//! The format, tree and key are authenticated together with the value. A value that was modified or moved to
+//! another key fails to decrypt.
+//!
+//! A node can also have a disk key, which can be rotated (see `disk_key`).
 
 mod own_key;
 
@@ -27,30 +29,31 @@ const FORMAT: u8 = 1;
 const HEADER_BYTES: usize = 1 + NONCE_LEN;
 const KEY_CONTEXT: &str = "sojourn 2026-11 key of one start at rest v1";
 
-/// A store whose values are sealed, those of [`Tree::Meta`] excepted; keys are not.
+/// A store wrapper that encrypts all values except those in [`Tree::Meta`]. Keys are not encrypted.
 pub struct SealedStore {
     inner: Arc<dyn Store>,
-    /// By start.
+    /// The data key of every startup, in startup order. The last one encrypts new values.
     keys: Vec<LessSafeKey>,
     start: u32,
     counter: AtomicU64,
 }
 
 impl SealedStore {
-    /// Seals what is written to `inner` from now on, under keys derived from `key`.
+    /// Wraps `inner`, and encrypts all later writes with a new data key that is derived from `key`.
     ///
-    /// `key` must be secret and this disk's alone: see [`Self::derive_key`].
+    /// `key` must be secret and unique to this disk. Create it with [`Self::derive_key`].
     ///
     /// # Errors
-    /// The disk has a key of its own, or fails.
+    /// Fails if the store is encrypted with a disk key, or if the disk fails.
     pub fn open(inner: Arc<dyn Store>, key: &[u8; 32], rng: &SharedRng) -> Result<Self, StoreError> {
         Self::open_with(inner, key, None, rng)
     }
 
-    /// As [`Self::open`]. With a key of the disk's own, `key` opens only what was written before the disk had one.
+    /// Opens the store like [`Self::open`], with an optional disk key. If there is a disk key, `key` is
+    /// needed only for values that were written before the disk key was first used.
     ///
     /// # Errors
-    /// The disk has another key of its own, or fails.
+    /// Fails if the store is encrypted with a different disk key, or if the disk fails.
     pub fn open_with(
         inner: Arc<dyn Store>,
         key: &[u8; 32],
@@ -63,7 +66,8 @@ impl SealedStore {
             detail: "the store has been opened too many times".to_owned(),
         })?;
         let mut batch = Batch::default();
-        // With room for the new one: a vector that grows leaves a copy behind.
+        // Reserve space for the new secret. A reallocation would leave a copy of the secrets in memory that
+        // is not zeroized.
         let mut secrets = Zeroizing::new(Vec::with_capacity(salts.0.len() + 1));
         secrets.extend(salts.0.iter().map(|salt| start_secret(key, salt)));
         let salt = rng.with(|rng| rng.random());
@@ -71,6 +75,7 @@ impl SealedStore {
         match own {
             Some(own) => {
                 own.unwrap_all(&wrapped, &mut secrets)?;
+                // Use a random data key, so that the cluster key alone cannot decrypt new values.
                 secrets.push(rng.with(|rng| rng.random()));
                 own.wrap_all(&secrets, rng)?.put(&mut batch);
                 FormatVersion(FORMAT_VERSION).put(&mut batch);
@@ -83,12 +88,13 @@ impl SealedStore {
         }
         salts.put(&mut batch);
         inner.apply(batch)?;
+        // Sync before encrypting anything, so that no value can survive a crash without its data key.
         inner.sync()?;
         let keys = secrets.iter().map(aead_key).collect::<Result<_, _>>()?;
         Ok(Self { inner, keys, start, counter: AtomicU64::new(0) })
     }
 
-    /// The key for [`Self::open`], from the cluster's key and the id of the disk.
+    /// Derives the key for [`Self::open`] from the cluster key and the store's ID.
     #[must_use]
     pub fn derive_key(cluster_key: &[u8; 32], store_id: &[u8; 16]) -> [u8; 32] {
         let mut hasher = blake3::Hasher::new_derive_key("sojourn 2026-11 key at rest v1");
@@ -96,7 +102,7 @@ impl SealedStore {
         hasher.finalize().into()
     }
 
-    /// In place: a block of the log is too large to copy for nothing.
+    /// Encrypts `value` in place, which avoids a second buffer for large log blocks.
     fn seal(&self, tree: Tree, key: &[u8], value: &mut Vec<u8>) -> Result<(), StoreError> {
         let refused = || StoreError::Unusable { detail: "cannot encrypt a value".to_owned() };
         let nonce = nonce(self.start, self.counter.fetch_add(1, Ordering::Relaxed));
@@ -122,7 +128,7 @@ impl SealedStore {
         let opening_key = self.keys.get(start).ok_or_else(|| corrupt(tree, "unknown encryption key"))?;
         let nonce = Nonce::assume_unique_for_key(nonce);
         let opened = opening_key.open_in_place(nonce, associated(tree, key), text);
-        // A copy of the exact size: records stay in memory for long.
+        // Copy into a buffer of the exact size, because records stay in memory for a long time.
         Ok(opened.map_err(|_| corrupt(tree, "authentication failed during decryption"))?.to_vec())
     }
 

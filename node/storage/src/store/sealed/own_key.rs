@@ -1,8 +1,9 @@
-//! A key that is one disk's alone, and can be replaced.
+//! Envelope encryption with a disk key, which belongs to one node and can be rotated.
 //!
-//! The sealing key of each start is drawn at random and kept on the disk, wrapped with the disk's key. So a new disk
-//! key needs no value written anew: the next start unwraps all with the old one and wraps them with the new one. Who
-//! learns the old key and later takes the disk opens nothing.
+//! Each startup generates a random data key, and stores it wrapped (encrypted) with the disk key. Rotating
+//! the disk key does not rewrite any values: the next startup unwraps all data keys with the old key, and
+//! wraps them with the new one. An attacker who has the old key and later obtains the disk cannot decrypt
+//! anything.
 
 use ring::aead::{Aad, NONCE_LEN, Nonce};
 use sojourn_base::env::{Rng, SharedRng};
@@ -11,14 +12,15 @@ use zeroize::Zeroize;
 use super::{StoreError, aead_key};
 use crate::store::keys::WrappedKeys;
 
-/// Binds a wrapped key to its purpose and its start.
+/// The prefix of a wrapped key's associated data. Together with the key index, it binds the wrapped key to
+/// its purpose and position.
 const PURPOSE: &[u8] = b"sojourn wrapped start key v1";
 
-/// The key of a disk, and the one that it replaces.
+/// The current disk key, and the previous one during a key rotation.
 pub struct DiskKeys {
-    /// Wraps from now on.
+    /// The disk key that wraps all data keys from now on.
     pub current: [u8; 32],
-    /// Still opens what it has wrapped.
+    /// The disk key that is being rotated out. It is used only to unwrap data keys.
     pub previous: Option<[u8; 32]>,
 }
 
@@ -30,7 +32,8 @@ impl Drop for DiskKeys {
 }
 
 impl DiskKeys {
-    /// Puts each key that is wrapped in the place of its start. None is before the disk has a key of its own.
+    /// Unwraps the stored data keys, and overwrites the corresponding entries of `secrets`. `wrapped` is
+    /// empty until the store is first opened with a disk key.
     pub(super) fn unwrap_all(
         &self,
         wrapped: &WrappedKeys,
@@ -49,7 +52,7 @@ impl DiskKeys {
         Ok(())
     }
 
-    /// All keys, for the disk.
+    /// Wraps all data keys with the current disk key, so that they can be stored.
     pub(super) fn wrap_all(&self, secrets: &[[u8; 32]], rng: &SharedRng) -> Result<WrappedKeys, StoreError> {
         let key = aead_key(&self.current)?;
         let wrap = |(start, secret): (usize, &[u8; 32])| {
@@ -71,7 +74,7 @@ impl DiskKeys {
     }
 }
 
-/// None: another key has wrapped it.
+/// Decrypts one wrapped data key. Returns `None` if it was not wrapped with `key`.
 fn unwrap(key: &[u8; 32], start: usize, wrapped: &[u8; 60]) -> Result<Option<[u8; 32]>, StoreError> {
     let key = aead_key(key)?;
     let (nonce, mut text) = (&wrapped[..NONCE_LEN], wrapped[NONCE_LEN..].to_vec());

@@ -15,7 +15,7 @@ fn put(store: &dyn Store, tree: Tree, key: &[u8], value: &[u8]) {
     store.apply(batch).unwrap();
 }
 
-/// The bytes on the disk.
+/// Returns a record's value as it is stored on disk, without decrypting it.
 fn raw(disk: &SimDisk, key: &[u8]) -> Vec<u8> {
     disk.open().get(Tree::Records, key).unwrap().unwrap()
 }
@@ -117,7 +117,7 @@ fn the_key_of_a_disk_is_replaced_and_nothing_is_lost() {
     put(&open(&disk, 1, 1), Tree::Records, b"1", SECRET);
     put(&open_own(&disk, 1, 10, None).unwrap(), Tree::Records, b"2", SECRET);
     put(&open_own(&disk, 1, 11, Some(10)).unwrap(), Tree::Records, b"3", SECRET);
-    // The new key is enough, whatever became of the others.
+    // The new disk key is sufficient, without the old disk key or the original cluster key.
     let store = open_own(&disk, 99, 11, None).unwrap();
     for key in [b"1", b"2", b"3"] {
         assert_eq!(store.get(Tree::Records, key).unwrap().unwrap(), SECRET, "{key:?}");

@@ -1,10 +1,9 @@
-//! Gives disk space back: copies live data into a fresh database, then swaps.
+//! Reclaims disk space by copying the live data into a new database and then swapping the two.
 //!
-//! sled never shrinks its file. The copy advances step by step in key order,
-//! each step as one more writer in turn. A write below the point reached goes to
-//! both databases; one above it will be copied. So when the pass has come to the
-//! end, both hold the same, and the swap is one rename. A crash at any point
-//! leaves `CURRENT` naming a complete database.
+//! sled never shrinks its file. The copy advances in key order, in small steps that each take the writer
+//! lock. A write behind the copy's cursor goes to both databases, and a write ahead of it is copied later. At
+//! the end of the pass, both databases have the same contents, and the swap is a single rename. After a crash
+//! at any point, `CURRENT` names a complete database.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -18,25 +17,25 @@ use super::layout::{KEYS_END, Plan, entry_bytes};
 use super::usage::Point;
 use super::{SledStore, StoreConfig, Writer};
 
-/// Live data counts as shrinking if more than one byte in so many has gone since the last check.
+/// The live data counts as shrinking if it has lost more than 1/N of its size since the last check, where N
+/// is this value.
 const SHRINKING_ONE_IN: u64 = 50;
 
-/// How far the upkeep of the disk has come.
+/// The result of one step of background disk maintenance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// There is nothing to do.
+    /// No maintenance is needed at the moment.
     Idle,
-    /// A step was done, more are to come.
+    /// A step was completed, and more steps remain.
     Working,
-    /// A compaction is done.
+    /// A compaction has just finished.
     Compacted,
 }
 
-/// Whether the disk holds so much more than the live data that copying pays.
+/// Returns whether the disk usage exceeds the live data by enough to justify a compaction.
 ///
-/// `compacted_disk_bytes` is what the disk held after the last compaction: data
-/// that packs badly must not be copied over and over, so the disk must have
-/// grown by half since.
+/// `compacted_disk_bytes` is the disk usage after the last compaction. The usage must have grown by 50% since
+/// then, so that data that compacts poorly is not copied repeatedly.
 #[must_use]
 pub fn should_compact(
     disk_bytes: u64,
@@ -49,17 +48,19 @@ pub fn should_compact(
         && disk_bytes as f64 > compacted_disk_bytes as f64 * 1.5
 }
 
-/// What the last compaction of this process came to.
+/// The sizes that the last compaction in this process started from and produced.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Compacted {
-    /// Live data when the copy began. What was removed later may have been copied before, and takes space in the copy.
+    /// The size of the live data when the copy began, in bytes. Data that was removed later may already have
+    /// been copied, and still uses space in the copy.
     live_bytes: u64,
-    /// The size of the copy.
+    /// The size of the compacted database on disk, in bytes.
     disk_bytes: u64,
 }
 
 impl Compacted {
-    /// The size of that copy without the share of the data that has been removed since.
+    /// Estimates the compacted size for `live_bytes` of data, by scaling down the last result in proportion
+    /// to the data removed since.
     fn disk_bytes_for(self, live_bytes: u64) -> u64 {
         let share = u128::from(self.disk_bytes) * u128::from(live_bytes);
         let share = share.checked_div(self.live_bytes.into()).and_then(|bytes| u64::try_from(bytes).ok());
@@ -67,16 +68,16 @@ impl Compacted {
     }
 }
 
-/// A copy under way.
+/// A compaction that is copying data into a new database.
 pub(super) struct Copying {
     target: Arc<Database>,
     reached: Point,
-    /// Live data when it began; 0 if that was not counted yet.
+    /// The size of the live data when the compaction began, in bytes, or 0 if it had not been counted yet.
     live_bytes: u64,
 }
 
 impl Copying {
-    /// Repeats on the copy what a batch does to entries already copied.
+    /// Applies to the copy those changes of a batch whose keys have already been copied.
     pub(super) fn mirror(&self, plan: &Plan) -> Result<(), StoreError> {
         self.target.apply(plan.writes().filter(|(key, _)| self.reached.passed(key)))
     }
@@ -90,8 +91,8 @@ impl Copying {
 }
 
 impl SledStore {
-    /// Does the next step of the disk's upkeep: counting live data once after
-    /// a start, then compacting whenever that is due. Waits for the disk.
+    /// Performs one step of disk maintenance. After startup, the steps count the live data once. Later steps
+    /// compact the database when needed. Blocks on disk I/O.
     pub fn upkeep(&self) -> Result<Progress, StoreError> {
         let _upkeep = self.upkeep.lock();
         {
@@ -99,10 +100,10 @@ impl SledStore {
             self.check_not_failed()?;
             if writer.copying.is_none() {
                 let Some(live_bytes) = writer.live.total() else { return self.count_step(&mut writer) };
-                // A copy that was given up must not keep the space it took.
+                // Delete the copy that an aborted compaction may have left behind.
                 self.directory.remove_leftovers()?;
-                // While sessions expire in numbers, a copy would be of data that is about to go. The wait ends, because
-                // live data cannot lose a share of itself for ever.
+                // While many sessions are expiring, a compaction would copy data that is about to be deleted.
+                // The delay is finite, because the live data cannot keep shrinking by a fixed share forever.
                 let before = std::mem::replace(&mut writer.checked_live_bytes, live_bytes);
                 let is_shrinking = before.saturating_sub(live_bytes) > before / SHRINKING_ONE_IN;
                 let compacted = writer.compacted.disk_bytes_for(live_bytes);
@@ -117,7 +118,8 @@ impl SledStore {
         self.copy_on()
     }
 
-    /// Compacts now, whatever the limits say. Others go on meanwhile.
+    /// Runs a full compaction now, regardless of the configured thresholds. Reads and writes continue
+    /// concurrently.
     pub fn compact(&self) -> Result<(), StoreError> {
         let _upkeep = self.upkeep.lock();
         {
@@ -139,8 +141,9 @@ impl SledStore {
         }
     }
 
-    /// Keeps up the disk in the background until the store is dropped.
+    /// Starts a background task that performs disk maintenance until the store is dropped.
     pub fn start_upkeep(self: &Arc<Self>, environment: &Environment) {
+        // A weak reference lets the store be dropped while this task is still running.
         let store = Arc::downgrade(self);
         let interval = Duration::from_millis(self.config.compaction_check_interval_ms);
         let spawn = environment.spawn.clone();
@@ -181,7 +184,7 @@ impl SledStore {
         Ok(())
     }
 
-    /// The next step of a copy, or the swap at its end. A failure gives the copy up.
+    /// Copies the next page, or swaps the databases if the copy is complete. A failure aborts the compaction.
     fn copy_on(&self) -> Result<Progress, StoreError> {
         let (target, live_bytes) = {
             let mut writer = self.writer.lock();
@@ -195,7 +198,7 @@ impl SledStore {
             writer.copying = Some(copying);
             copied
         };
-        // Most is synced while writers go on, so that little is left for the swap.
+        // Sync most of the copy without blocking writers, so that the swap has little left to sync.
         let synced = target.sync();
         drop(target);
         let old = {
@@ -205,7 +208,7 @@ impl SledStore {
             let Some(target) = target else { return Ok(Progress::Idle) };
             self.swap(target)?
         };
-        // Closing and removing the old database holds up nobody.
+        // Close and delete the old database after releasing the writer lock, so that writers are not blocked.
         drop(old);
         self.directory.remove_leftovers()?;
         self.compactions.fetch_add(1, Ordering::Relaxed);
@@ -213,17 +216,18 @@ impl SledStore {
         Ok(Progress::Compacted)
     }
 
-    /// Puts a complete copy in the place of the database, and returns that.
+    /// Replaces the current database with the completed copy, and returns the old database.
     fn swap(&self, target: Database) -> Result<Database, StoreError> {
         target.sync()?;
         let mut current = self.current.write();
-        // If this fails, which one a restart will find is unknown: a failure of the whole store.
+        // If this fails, it is unknown which database a restart will open, so the whole store is marked as
+        // failed.
         self.fail(self.directory.promote_next())?;
         Ok(std::mem::replace(&mut *current, target))
     }
 }
 
-/// The entries of one step.
+/// The entries that one maintenance step reads from the database.
 struct Step {
     entries: Vec<(sled::IVec, sled::IVec)>,
     bytes: u64,

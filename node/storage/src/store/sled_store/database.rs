@@ -1,4 +1,5 @@
-//! One sled database in one directory, and what sled 0.34 leaves to its user.
+//! A wrapper around one sled database, which adds the syncing and flushing that sled 0.34 leaves to its
+//! caller.
 
 use std::fs::File;
 use std::path::Path;
@@ -9,24 +10,26 @@ use std::time::Duration;
 use super::super::StoreError;
 use super::super::files::io;
 
-/// Of each segment, a quarter is the most that sled keeps within its log; what
-/// is larger goes to a file of its own that sled never syncs. `layout` cuts
-/// values so that no page gets there.
+/// The size of a sled segment, in bytes.
+///
+/// sled stores anything larger than a quarter of a segment in a separate file, which it never syncs. `layout`
+/// splits values so that no page reaches that size.
 pub(super) const SEGMENT_BYTES: usize = 2 << 20;
 
-/// A database that was just closed may be held by sled's own threads a little longer.
+/// The maximum number of attempts to open a database. After a database is closed, sled's threads may hold its
+/// lock a little longer.
 const OPEN_ATTEMPTS_MAX: u32 = 200;
 const OPEN_RETRY_MS: u64 = 25;
 
-/// After so many batches the writer waits until sled has written them.
+/// The number of batches after which the writer waits for sled to flush.
 ///
-/// sled 0.34 deadlocks if its writes pile up. To grow its file it waits for an earlier truncation, holding the lock of
-/// its segments (`SegmentAccountant::bump_tip`). That truncation is queued behind writes for a pool of seven threads,
-/// and each write ends by taking the same lock. A batch queues two writes and one for each segment that it fills, so
-/// this bound leaves threads for the truncation.
+/// sled 0.34 deadlocks if its writes pile up. To grow its file, it waits for an earlier truncation while
+/// holding its segment lock (`SegmentAccountant::bump_tip`). That truncation is queued behind the writes in a
+/// pool of seven threads, and each write ends by taking the same lock. A batch queues two writes plus one per
+/// segment that it fills, so this limit leaves threads free for the truncation.
 const UNWRITTEN_BATCHES_MAX: u64 = 2;
 
-/// One open sled database.
+/// An open sled database, with a separate handle for syncing its data file.
 pub(super) struct Database {
     db: sled::Db,
     file: File,
@@ -34,7 +37,7 @@ pub(super) struct Database {
 }
 
 impl Database {
-    /// Opens or creates the database and makes its files last.
+    /// Opens or creates the database, and syncs its files and directories.
     pub(super) fn open(path: &Path, cache_bytes: u64) -> Result<Self, StoreError> {
         let config = sled::Config::new()
             .path(path)
@@ -54,7 +57,7 @@ impl Database {
         self.db.get(key).map_err(sled_error("reading"))
     }
 
-    /// Entries with `from <= key < to`, from both ends.
+    /// Returns a double-ended iterator over the entries with `from <= key < to`.
     pub(super) fn range(
         &self,
         from: Vec<u8>,
@@ -63,7 +66,7 @@ impl Database {
         self.db.range(from..to).map(|entry| entry.map_err(sled_error("scanning")))
     }
 
-    /// Writes all or nothing.
+    /// Applies `writes` atomically. A value of `None` removes the key.
     pub(super) fn apply<'a>(
         &self,
         writes: impl IntoIterator<Item = (&'a [u8], Option<&'a [u8]>)>,
@@ -82,17 +85,18 @@ impl Database {
         Ok(())
     }
 
-    /// Makes everything applied so far survive a power loss.
+    /// Makes all applied batches durable.
     ///
-    /// On Linux, sled's flush ends in `sync_file_range`, which writes the pages
-    /// but neither the file's size nor the disk's own cache; `sync_data` does.
+    /// On Linux, sled's flush ends with `sync_file_range`, which writes the pages but flushes neither the
+    /// file size nor the disk's write cache. `sync_data` flushes both.
     pub(super) fn sync(&self) -> Result<(), StoreError> {
         self.db.flush().map_err(sled_error("flushing"))?;
         self.file.sync_data().map_err(io("syncing"))
     }
 }
 
-/// sled syncs neither its settings nor the directories that name its files.
+/// Syncs a database's files and directories. sled itself syncs neither its configuration file nor its
+/// directories.
 fn sync_directory(path: &Path) -> Result<(), StoreError> {
     for name in ["conf", "db", "blobs", ".", ".."] {
         let file = File::open(path.join(name)).map_err(io("opening a database file"))?;

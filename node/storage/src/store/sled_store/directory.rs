@@ -1,22 +1,20 @@
-//! The directory of a store: who has it open, and which database in it counts.
+//! Manages a store's data directory, including its lock and the pointer to the current database.
 //!
 //! ```text
 //! LOCK          locked while a process has the store open
-//! CURRENT       the format, and the name of the database that counts
-//! SYNCED        the number of a batch that was synced, now and then
-//! BATCH-5       a large batch while it is applied
-//! db-00000001/  that database, by sled
+//! CURRENT       the format, and the name of the current database
+//! SYNCED        the number of a recently synced batch, updated periodically
+//! BATCH-5       the journal of a large batch that is being applied
+//! db-00000001/  the sled database
 //! log/          the replication log
 //! ```
 //!
-//! `CURRENT` changes only by renaming a complete, synced file over it. A
-//! database that it does not name is an unfinished copy, or one already copied,
-//! and is removed at the next start.
+//! `CURRENT` is changed only by renaming a complete, synced file over it. Any database that it does not name
+//! is either an unfinished copy or obsolete, and is removed at the next startup.
 //!
-//! `SYNCED` guards against time running backwards: to sled, a damaged block near
-//! the end of its file is a torn write, and it drops all that follows without a
-//! word. A database older than `SYNCED` says is refused: what numbers the node's
-//! starts might be lost, and numbers be given twice.
+//! `SYNCED` detects silent rollbacks. sled treats a corrupt block near the end of its file as a torn write,
+//! and drops everything after it without an error. A database that is older than `SYNCED` is rejected,
+//! because it may have lost the node's incarnation, which could then be reused.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{ErrorKind, Write};
@@ -30,8 +28,8 @@ use super::super::StoreError;
 use super::super::files::{io, sync_directory};
 use super::large_batch::Form;
 
-/// The names of formats that can be opened, the newest last. The numbers are those of [`keys::FORMAT_VERSION`]; format
-/// 2 changed nothing here.
+/// The supported format lines of the `CURRENT` file, newest last. Their numbers correspond to
+/// [`keys::FORMAT_VERSION`]. Format 2 did not change the directory layout.
 ///
 /// [`keys::FORMAT_VERSION`]: crate::store::keys::FORMAT_VERSION
 const FORMATS: [&str; 2] = [LOG_IN_DATABASE, "sojourn store format 3"];
@@ -44,24 +42,26 @@ const SYNCED_NEXT: &str = "SYNCED.next";
 const DATABASE_PREFIX: &str = "db-";
 const LOG: &str = "log";
 
-/// A process just ended, or one being started by it, may hold the lock a moment longer.
+/// The maximum number of retries for the directory lock. A process that has just exited, or a child that it
+/// was starting, may briefly still hold the lock.
 const LOCK_RETRIES_MAX: u32 = 20;
 const LOCK_RETRY_MS: u64 = 25;
 
-/// A directory that this process has locked.
+/// A data directory that this process has locked.
 pub(super) struct Directory {
     path: PathBuf,
     current: Mutex<u32>,
-    /// When it was opened, the log was in the database, where earlier releases kept it.
+    /// Whether the log was stored in the database, as in earlier releases, when the directory was opened.
     has_log_in_database: bool,
-    /// The highest number noted by this process.
+    /// The highest batch number that this process has written to the `SYNCED` file.
     noted: Mutex<u64>,
-    // Held for its lock, which the system drops with the process, however that ends.
+    // This file is kept open to hold the lock. The operating system releases the lock when the process exits,
+    // even after a crash.
     _lock: File,
 }
 
 impl Directory {
-    /// Locks the directory, and prepares one that is empty or missing.
+    /// Locks the directory, and initializes it if it is empty or missing.
     pub(super) fn open(path: &Path) -> Result<Self, StoreError> {
         fs::create_dir_all(path).map_err(io("creating the data directory"))?;
         check_not_foreign(path)?;
@@ -80,7 +80,7 @@ impl Directory {
             noted: Mutex::new(0),
             _lock: lock,
         };
-        // Only the first database is ever named before it exists.
+        // Only the first database is named in `CURRENT` before it is created. Any other must already exist.
         if current != 1 && !directory.current().join("db").exists() {
             let detail = format!("the database named in {CURRENT} is missing from {}", path.display());
             return Err(StoreError::Unusable { detail });
@@ -88,39 +88,40 @@ impl Directory {
         Ok(directory)
     }
 
-    /// The database that counts.
+    /// Returns the path of the current database.
     pub(super) fn current(&self) -> PathBuf {
         self.database(*self.current.lock())
     }
 
-    /// Where the files of the log are.
+    /// Returns the path of the directory that contains the log files.
     pub(super) fn log(&self) -> PathBuf {
         self.path.join(LOG)
     }
 
-    /// Where a large batch is kept while it is applied.
+    /// Returns the path of the journal file for large batches in the given format.
     pub(super) fn large_batch(&self, form: Form) -> PathBuf {
         self.path.join(form.file)
     }
 
-    /// Whether the log has yet to be taken over from the database.
+    /// Returns whether the log had to be migrated out of the database when the directory was opened.
     pub(super) fn has_log_in_database(&self) -> bool {
         self.has_log_in_database
     }
 
-    /// The log has been taken over: from now on its files count, and earlier releases refuse the directory.
+    /// Records that the log was migrated. From now on the log files are authoritative, and earlier releases
+    /// reject the directory.
     pub(super) fn log_taken_over(&self) -> Result<(), StoreError> {
         write_current(&self.path, *self.current.lock())
     }
 
-    /// A place for the next database, with nothing there.
+    /// Returns the path for the next database, after deleting any leftover data at that path.
     pub(super) fn prepare_next(&self) -> Result<PathBuf, StoreError> {
         let next = self.database(self.current.lock().saturating_add(1));
         remove_directory(&next)?;
         Ok(next)
     }
 
-    /// Makes the next database the one that counts: after this no crash brings the old one back.
+    /// Makes the next database the current one. The change is durable when this returns.
     pub(super) fn promote_next(&self) -> Result<(), StoreError> {
         let mut current = self.current.lock();
         let next = current.saturating_add(1);
@@ -129,7 +130,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Notes that a batch and all before it were synced.
+    /// Records in the `SYNCED` file that all batches up to `batch_number` are synced.
     pub(super) fn note_synced(&self, batch_number: u64) -> Result<(), StoreError> {
         let mut noted = self.noted.lock();
         if batch_number > *noted {
@@ -141,7 +142,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Refuses a database that lacks batches that were synced.
+    /// Returns an error if the database, whose last batch is `batch_number`, lacks batches that were synced.
     pub(super) fn check_synced(&self, batch_number: u64) -> Result<(), StoreError> {
         let corrupt = |detail| StoreError::Corrupt { place: self.current().display().to_string(), detail };
         let text = match fs::read_to_string(self.path.join(SYNCED)) {
@@ -159,7 +160,7 @@ impl Directory {
         }
     }
 
-    /// Removes every database but the one that counts.
+    /// Removes all databases except the current one.
     pub(super) fn remove_leftovers(&self) -> Result<(), StoreError> {
         let current = self.current();
         for entry in fs::read_dir(&self.path).map_err(io("listing the data directory"))? {
@@ -172,12 +173,12 @@ impl Directory {
         Ok(())
     }
 
-    /// Bytes that the file system still takes.
+    /// Returns the available space on the file system, in bytes.
     pub(super) fn free_bytes(&self) -> Result<u64, StoreError> {
         fs4::available_space(&self.path).map_err(io("checking free disk space"))
     }
 
-    /// Bytes that all files take.
+    /// Returns the total size of all files in the directory, in bytes.
     pub(super) fn bytes(&self) -> Result<u64, StoreError> {
         directory_bytes(&self.path).map_err(io("measuring the data directory"))
     }
@@ -208,7 +209,7 @@ fn lock(path: &Path) -> Result<File, StoreError> {
     }
 }
 
-/// A directory without `CURRENT` must hold nothing that could be somebody's data.
+/// Rejects a directory that has no `CURRENT` file but contains other files, which could be unrelated data.
 fn check_not_foreign(path: &Path) -> Result<(), StoreError> {
     if path.join(CURRENT).exists() {
         return Ok(());
@@ -255,7 +256,7 @@ fn write_current(path: &Path, number: u32) -> Result<(), StoreError> {
     replace(path, CURRENT, CURRENT_NEXT, &text).map_err(io("saving the name of the current database"))
 }
 
-/// Puts a file in place whole, so that it lasts.
+/// Replaces a file atomically and durably, by writing a temporary file and renaming it.
 fn replace(directory: &Path, name: &str, next_name: &str, text: &str) -> std::io::Result<()> {
     let mut next = File::create(directory.join(next_name))?;
     next.write_all(text.as_bytes())?;
@@ -264,7 +265,7 @@ fn replace(directory: &Path, name: &str, next_name: &str, text: &str) -> std::io
     sync_directory(directory)
 }
 
-/// Removes a directory with all that is in it, if it is there.
+/// Removes a directory and its contents. Does nothing if the directory does not exist.
 pub(super) fn remove_directory(path: &Path) -> Result<(), StoreError> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(io("removing an old database")(error)),
@@ -275,7 +276,7 @@ pub(super) fn remove_directory(path: &Path) -> Result<(), StoreError> {
 fn directory_bytes(path: &Path) -> std::io::Result<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(path)? {
-        // Files come and go while they are listed.
+        // Files may be deleted while the directory is listed, so skip entries that cannot be read.
         let Ok(metadata) = entry.as_ref().map_err(|_| ()).and_then(|entry| entry.metadata().map_err(|_| ()))
         else {
             continue;

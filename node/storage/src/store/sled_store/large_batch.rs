@@ -1,12 +1,13 @@
-//! Applies a large batch in pieces.
+//! Applies a large batch in chunks, with a journal file to keep it atomic.
 //!
-//! sled keeps every page that a batch replaces in memory until the batch ends, and each entry replaces one: a batch of
-//! 25 MB took half a gigabyte. So a large batch is first written to a file of its own and synced, then applied piece by
-//! piece. After a crash on the way the next start applies the pieces that are missing: it is still all or nothing. If
-//! the crash has also lost a batch before it, it is lost, too.
+//! sled keeps every page that a batch replaces in memory until the batch ends, and each entry replaces a
+//! page. A 25 MB batch can therefore use 500 MB of memory. A large batch is instead written to a journal
+//! file, synced, and then applied chunk by chunk. After a crash, the next startup applies the missing chunks.
+//! If the crash also lost an earlier batch, the large batch is discarded too.
 //!
-//! The file is: the number of the last batch before it (u64), for each change tree, length of the key (u32), key, 1 if
-//! there is a value, its length (u32), value; and XXH3 (128 bits) of all of that. Numbers are big-endian.
+//! The journal contains the number of the preceding batch (`u64`), the changes, and a 128-bit XXH3 checksum
+//! of both. Each change consists of its tree, key length (`u32`), key, a byte that is 1 if there is a value,
+//! value length (`u32`) and value. Numbers are big-endian.
 
 use std::fs::{self, File};
 use std::io::{BufWriter, ErrorKind, Write};
@@ -17,13 +18,17 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 use super::super::files::{io, sync_directory};
 use super::super::{Batch, Change, StoreError, Tree};
 
-/// A batch with more bytes is applied in pieces. What sled holds during a batch leaves gaps between the cached records,
-/// which stay: with batches of 1.5 MB a tenth of a node's memory.
+/// The size above which a batch is applied in chunks, in bytes.
+///
+/// sled's temporary allocations for a batch permanently fragment the heap between cached records. With 1.5 MB
+/// batches, that wastes a tenth of a node's memory.
 const LARGE_BYTES: usize = 512 << 10;
 const HASH_BYTES: usize = 16;
 
-/// A start counts the pieces that were applied before a crash, perhaps by another release. So each size of pieces has a
-/// file of its own.
+/// A journal file name and the chunk size that goes with it.
+///
+/// Recovery counts the chunks that were applied before a crash, possibly by another release. Each chunk size
+/// therefore has its own file name.
 #[derive(Clone, Copy)]
 pub(super) struct Form {
     pub(super) file: &'static str,
@@ -31,9 +36,10 @@ pub(super) struct Form {
 }
 
 pub(super) const CURRENT: Form = Form { file: "BATCH-5", piece_bytes: 64 << 10 };
+/// The journal format of releases before data format 5.
 pub(super) const BEFORE_FORMAT_5: Form = Form { file: "BATCH", piece_bytes: 1 << 20 };
 
-/// Whether a batch is to be applied in pieces.
+/// Returns whether `batch` is large enough to be applied in chunks.
 pub(super) fn is_large(batch: &Batch) -> bool {
     batch.changes.iter().map(bytes).sum::<usize>() > LARGE_BYTES
 }
@@ -42,7 +48,7 @@ fn bytes((_, key, value): &Change) -> usize {
     key.len() + value.as_ref().map_or(0, Vec::len)
 }
 
-/// The batch in pieces, in its order.
+/// Splits `batch` into chunks of about `format.chunk_bytes`, preserving the order of its changes.
 pub(super) fn pieces(batch: Batch, form: Form) -> impl Iterator<Item = Batch> {
     let mut changes = batch.changes.into_iter();
     std::iter::from_fn(move || {
@@ -56,7 +62,8 @@ pub(super) fn pieces(batch: Batch, form: Form) -> impl Iterator<Item = Batch> {
     })
 }
 
-/// Keeps a batch in a file until it is applied whole. `after` is the number of the last batch before it.
+/// Writes `batch` to a journal file and syncs it. The file must be kept until the whole batch is applied and
+/// synced.
 pub(super) fn keep(path: &Path, after: u64, batch: &Batch) -> Result<(), StoreError> {
     write(path, after, batch).map_err(io("saving a large batch"))
 }
@@ -88,8 +95,8 @@ fn length(bytes: &[u8]) -> [u8; 4] {
     u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes()
 }
 
-/// A batch that was kept, with the number of the last batch before it. None if there is none, or only a part: then
-/// nothing of it was applied.
+/// Reads a journaled batch and the number of the batch that preceded it. Returns `None` if the journal is
+/// missing or incomplete, in which case none of the batch was applied.
 pub(super) fn kept(path: &Path) -> Result<Option<(u64, Batch)>, StoreError> {
     match fs::read(path) {
         Ok(file) => Ok(read(&file)),
@@ -98,8 +105,10 @@ pub(super) fn kept(path: &Path) -> Result<Option<(u64, Batch)>, StoreError> {
     }
 }
 
-/// The error after which a part of the batch stays applied until the next start. Corrupt data is a failure of the
-/// disk then: the node must stop writing to it, as it need not for one corrupt record.
+/// Converts an error that left a large batch partly applied into an I/O error.
+///
+/// Even corruption then counts as a disk failure. Unlike with a single corrupt record, the node must stop
+/// writing until the next startup completes the batch.
 pub(super) fn interrupted(error: StoreError) -> StoreError {
     match error {
         error @ StoreError::Io { .. } => error,
@@ -107,7 +116,7 @@ pub(super) fn interrupted(error: StoreError) -> StoreError {
     }
 }
 
-/// The batch is applied whole, and synced.
+/// Removes the journal file once its batch is fully applied and synced.
 pub(super) fn forget(path: &Path) -> Result<(), StoreError> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(io("removing a large batch")(error)),

@@ -1,17 +1,16 @@
-//! How trees, keys and values lie in sled's one ordered map.
+//! Maps the store's trees, keys and values onto sled's single ordered map.
 //!
 //! | sled key | sled value |
 //! |---|---|
 //! | 0 | number of the last batch (u64) |
 //! | tree, key | 0, value |
-//! | tree, key | 1, pieces (u32), bytes (u64), xxh3-128 of the value |
-//! | tree + 0x80, length of key (u32), key, piece (u32) | the piece |
+//! | tree, key | 1, chunk count (u32), length (u64), XXH3-128 of the value |
+//! | tree + 0x80, key length (u32), key, chunk index (u32) | the chunk |
 //!
-//! A value of more than [`PIECE_BYTES`] is cut into pieces. sled would put a
-//! page that is too large for its log into a file of its own, without ever
-//! syncing it, and leave such files behind; small pieces never get there. A leaf
-//! page holds at most 16 entries before it splits and takes up to 3 more from
-//! a neighbour when it merges: 20 pieces are well below a quarter of a segment.
+//! A value of [`CHUNK_BYTES`] or more is split into chunks. sled writes a page that is too large for its log
+//! to a separate file, which it never syncs and may leave behind. Chunks keep pages below that size. A leaf
+//! page has at most 16 entries before it splits, and gains up to 3 more when it merges with a neighbor. Even
+//! 20 chunks are well below a quarter of a segment.
 
 use std::collections::BTreeMap;
 
@@ -20,40 +19,41 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::super::{Batch, Entry, StoreError, Tree};
 use super::database::{Database, SEGMENT_BYTES};
 
-/// The most that one entry of sled holds.
+/// The maximum size of a value in one sled entry, in bytes.
 pub(super) const PIECE_BYTES: usize = SEGMENT_BYTES / 4 / 32;
 const WHOLE: u8 = 0;
 const IN_PIECES: u8 = 1;
 const PIECES_BIT: u8 = 0x80;
-/// Every key of every tree is below.
+/// An upper bound that sorts after every sled key.
 pub(super) const KEYS_END: [u8; 1] = [0xff];
 
 const BATCH_NUMBER_KEY: [u8; 1] = [0];
 
-/// A batch in sled's terms.
+/// A store batch, translated into changes to sled entries.
 #[derive(Default)]
 pub(super) struct Plan {
-    /// By sled key.
+    /// The change to each affected entry, by sled key.
     pub(super) changes: BTreeMap<Vec<u8>, Change>,
 }
 
-/// What happens to one entry of sled.
+/// The change to one sled entry.
 #[derive(Default)]
 pub(super) struct Change {
-    /// Bytes of key and value there before.
+    /// The size of the entry's key and value before the change in bytes, or 0 if the entry did not exist.
     pub(super) bytes_before: u64,
-    /// The new value; none removes it.
+    /// The new value, or `None` to remove the entry.
     pub(super) value: Option<Vec<u8>>,
 }
 
-/// What the entry of a value cut into pieces says.
+/// The header of a value that is split into chunks.
 struct Pieces {
     count: u32,
     bytes: u64,
     hash: u128,
 }
 
-/// Translates a batch; reads what it replaces, so no other writer may come between.
+/// Translates `batch` into changes to sled entries. This reads the entries that the batch replaces, so no
+/// other write may run until the plan is applied.
 pub(super) fn plan(database: &Database, batch: Batch, number: u64) -> Result<Plan, StoreError> {
     let mut last_wins = BTreeMap::new();
     for (tree, key, value) in batch.changes {
@@ -62,6 +62,7 @@ pub(super) fn plan(database: &Database, batch: Batch, number: u64) -> Result<Pla
     let mut plan = Plan::default();
     plan.put_number(number);
     for ((tree, key), value) in last_wins {
+        // Remove the old value's chunks first, because the new value may have fewer chunks or none.
         plan.remove_old(database, tree, &key)?;
         if let Some(value) = value {
             plan.put_new(tree, &key, value);
@@ -70,7 +71,7 @@ pub(super) fn plan(database: &Database, batch: Batch, number: u64) -> Result<Pla
     Ok(plan)
 }
 
-/// The number of the last batch, from 1; 0 before the first.
+/// Returns the number of the last applied batch, or 0 if there is none. Numbers start at 1.
 pub(super) fn batch_number(database: &Database) -> Result<u64, StoreError> {
     let Some(value) = database.get(&BATCH_NUMBER_KEY)? else { return Ok(0) };
     value.as_ref().try_into().map(u64::from_be_bytes).map_err(|_| StoreError::Corrupt {
@@ -79,7 +80,8 @@ pub(super) fn batch_number(database: &Database) -> Result<u64, StoreError> {
     })
 }
 
-/// The value at a key. The outer `None` says that its pieces changed meanwhile.
+/// Reads the value of `key`. The outer `Option` is `None` if the value's chunks are inconsistent, as after a
+/// concurrent write. The inner one is `None` if the key does not exist.
 pub(super) fn get(
     database: &Database,
     tree: Tree,
@@ -91,7 +93,8 @@ pub(super) fn get(
     }
 }
 
-/// A scan. `None` says that pieces changed meanwhile.
+/// Returns up to `items_max` entries with `from <= key < to`. Returns `None` if a value's chunks are
+/// inconsistent, as after a concurrent write.
 pub(super) fn scan(
     database: &Database,
     tree: Tree,
@@ -112,7 +115,7 @@ pub(super) fn scan(
     Ok(Some(entries))
 }
 
-/// At most `items_max` keys of a tree with `from <= key < to`, ascending.
+/// Returns up to `items_max` keys of `tree` with `from <= key < to`, in ascending order.
 pub(super) fn keys(
     database: &Database,
     tree: Tree,
@@ -124,7 +127,8 @@ pub(super) fn keys(
     found.map(|entry| Ok(entry?.0.get(1..).unwrap_or_default().to_vec())).collect()
 }
 
-/// The last entry below a key. The outer `None` says that its pieces changed meanwhile.
+/// Returns the last entry with `key < to`. The outer `Option` is `None` if the value's chunks are
+/// inconsistent, as after a concurrent write.
 pub(super) fn last_before(
     database: &Database,
     tree: Tree,
@@ -138,13 +142,13 @@ pub(super) fn last_before(
     Ok(value(database, tree, key, &head)?.map(|value| Some((key.to_vec(), value))))
 }
 
-/// The error for pieces that do not fit together although nobody writes.
+/// Creates the error for a value whose chunks are inconsistent even though no write is in progress.
 pub(super) fn torn(tree: Tree) -> StoreError {
     corrupt(tree, "the chunks of a value are inconsistent")
 }
 
 impl Plan {
-    /// What to write, by sled key.
+    /// Returns each sled key with its new value, or with `None` for a removal.
     pub(super) fn writes(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
         self.changes.iter().map(|(key, change)| (key.as_slice(), change.value.as_deref()))
     }
@@ -189,13 +193,13 @@ impl Plan {
 }
 
 impl Change {
-    /// Bytes of key and value there afterwards.
+    /// Returns the size of the entry's key and value after the change in bytes, or 0 if the entry is removed.
     pub(super) fn bytes_after(&self, key: &[u8]) -> u64 {
         self.value.as_ref().map_or(0, |value| entry_bytes(key, value.len()))
     }
 }
 
-/// Bytes of live data in an entry of sled.
+/// Returns the number of bytes that a sled entry contributes to the live data size.
 pub(super) fn entry_bytes(key: &[u8], value_bytes: usize) -> u64 {
     (key.len() + value_bytes) as u64
 }
@@ -209,7 +213,7 @@ impl Pieces {
         head
     }
 
-    /// None for a value that is whole.
+    /// Decodes the header in a value's main entry. Returns `None` if the value is stored inline.
     fn decode(tree: Tree, head: &[u8]) -> Result<Option<Self>, StoreError> {
         let unknown = || corrupt(tree, "unknown entry format");
         match head.split_first() {
@@ -234,6 +238,8 @@ impl Pieces {
     }
 }
 
+/// Returns the value whose main entry is `head`, joining its chunks if it has any. Returns `None` if the
+/// chunks do not match the header.
 fn value(database: &Database, tree: Tree, key: &[u8], head: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
     let Some(pieces) = Pieces::decode(tree, head)? else {
         return Ok(Some(head.get(1..).unwrap_or_default().to_vec()));

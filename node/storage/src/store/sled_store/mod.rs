@@ -1,13 +1,11 @@
-//! The store on sled 0.34.
+//! The `Store` implementation that is based on sled 0.34.
 //!
-//! All trees live in one sled tree, told apart by the first byte of the key, so
-//! that one sled batch covers them all. What sled does not give is added around
-//! it: a promise against power loss (`database`), values without blob files
-//! (`layout`), a directory that two processes cannot share (`directory`), and
-//! disk space that comes back (`compaction`).
+//! All trees share one sled tree and are distinguished by the first key byte, so that one sled batch can span
+//! them. The submodules add what sled lacks: durability across power loss (`database`), large values without
+//! blob files (`layout`), an exclusive directory lock (`directory`) and reclaiming disk space (`compaction`).
 //!
-//! The log alone lies beside the database, in files that are only appended to: each write
-//! goes there, and sled would write each of them several times.
+//! The log is stored outside the database, in append-only files. Every write goes to the log, and sled would
+//! write each one to disk several times.
 
 mod compaction;
 mod database;
@@ -36,64 +34,68 @@ use usage::LiveBytes;
 use super::log_files::LogFiles;
 use super::{Batch, Entry, Store, StoreConfig, StoreError, Tree};
 
-/// Which syncs are noted beside the database: the first ones, and one of so many.
+/// The number of syncs after opening that each update the `SYNCED` file. After that, only one sync in
+/// `SYNC_MARKER_INTERVAL` updates it.
 const NOTED_SYNCS_FIRST: u64 = 8;
 const NOTED_SYNCS_EVERY: u64 = 256;
 
-/// A store on one directory of a disk.
+/// A persistent store in one data directory, based on sled.
 ///
-/// Writers take turns; readers wait only for the moment in which a compaction
-/// swaps databases. After a write or sync has failed, the state of the disk is
-/// unknown: every later write and sync fails until the store is opened again.
+/// Writes are serialized, while reads normally wait only for the moment in which a compaction swaps
+/// databases. After a write or sync fails, the disk's state is unknown, so all later writes and syncs fail
+/// until the store is reopened.
 pub struct SledStore {
     config: StoreConfig,
-    // Lock order: upkeep, writer, current.
+    // Lock order: `maintenance_lock`, `writer`, `database`.
     upkeep: Mutex<()>,
     writer: Mutex<Writer>,
     current: RwLock<Database>,
     failed: Mutex<Option<StoreError>>,
     compactions: AtomicU64,
-    /// The number of the last batch.
+    /// The sequence number of the last batch that was applied to the database.
     applied: AtomicU64,
     syncs: AtomicU64,
     log: LogFiles,
-    // Last, so that the directory stays locked until the database is closed.
+    // This field is dropped last, so that the directory stays locked until the database is closed.
     directory: Directory,
 }
 
-/// What a writer must keep up to date beside the database.
+/// The compaction state that every write must keep up to date. Its mutex also serializes writes.
 #[derive(Default)]
 struct Writer {
     live: LiveBytes,
     copying: Option<Copying>,
     compacted: Compacted,
-    /// Live data when the need for a compaction was last checked.
+    /// The size of the live data at the previous compaction check, in bytes.
     checked_live_bytes: u64,
 }
 
-/// How the disk is used.
+/// A store's disk usage and compaction statistics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreUsage {
-    /// Bytes taken on disk.
+    /// The disk space that the store uses, in bytes.
     pub disk_bytes: u64,
-    /// Bytes of keys and values that can be read; none until counted once after a start.
+    /// The total size of all live keys and values, in bytes. It is `None` until they have been counted once
+    /// after startup.
     pub live_bytes: Option<u64>,
-    /// Compactions finished since the start.
+    /// The number of compactions that have finished since the store was opened.
     pub compactions: u64,
-    /// Whether one is under way.
+    /// Whether a compaction is in progress.
     pub compacting: bool,
 }
 
 impl SledStore {
-    /// Opens the store in `path`, or creates it in an empty or missing directory.
+    /// Opens the store in `path`, or creates one if the directory is empty or missing.
     ///
-    /// `Unusable` says that another process has it open, or that something else
-    /// is in there; `Corrupt` that the database cannot be read.
+    /// Returns an `Unusable` error if another process has the store open, or if the directory contains
+    /// something other than a store. Returns a `Corrupt` error if the database cannot be read.
     pub fn open(path: impl AsRef<Path>, config: StoreConfig) -> Result<Arc<Self>, StoreError> {
         config.validate()?;
         let directory = Directory::open(path.as_ref())?;
         let database = Database::open(&directory.current(), config.cache_bytes)?;
         let batch_number = layout::batch_number(&database)?;
+        // Check before deleting anything, so that a database that sled has rolled back is rejected with its
+        // directory intact.
         directory.check_synced(batch_number)?;
         directory.remove_leftovers()?;
         let log = old_log::open_log(&directory, &database)?;
@@ -115,7 +117,7 @@ impl SledStore {
         Ok(store)
     }
 
-    /// How the disk is used, for metrics and status.
+    /// Returns the store's disk usage, for metrics and status reports.
     pub fn usage(&self) -> Result<StoreUsage, StoreError> {
         let disk_bytes = self.disk_bytes()?;
         let writer = self.writer.lock();
@@ -127,7 +129,8 @@ impl SledStore {
         })
     }
 
-    /// Bytes that the database takes, and the copy that a compaction makes of it.
+    /// Returns the disk space used by the database and by any copy that a compaction is creating, in bytes.
+    /// It excludes the log.
     fn database_bytes(&self) -> Result<u64, StoreError> {
         Ok(self.disk_bytes()?.saturating_sub(self.log.bytes()))
     }
@@ -143,7 +146,7 @@ impl SledStore {
         self.apply_in_pieces(&mut writer, form, large_batch::pieces(batch, form))
     }
 
-    /// Applies pieces of a batch that is kept in a file until they are synced.
+    /// Applies the chunks of a journaled large batch, syncs them, and then removes the journal file.
     fn apply_in_pieces(
         &self,
         writer: &mut Writer,
@@ -151,19 +154,19 @@ impl SledStore {
         mut pieces: impl Iterator<Item = Batch>,
     ) -> Result<(), StoreError> {
         let applied = pieces.try_for_each(|piece| self.apply_whole(writer, piece));
-        // The next start tells by the number of batches which pieces are missing, so no other batch may follow a
-        // piece that failed, not even if only a read did.
+        // Recovery uses the batch number to determine which chunks are missing. No other batch may therefore
+        // follow a failed chunk, even if only a read failed.
         self.fail(applied.map_err(large_batch::interrupted))?;
         self.fail(self.current.read().sync())?;
         self.fail(large_batch::forget(&self.directory.large_batch(form)))
     }
 
-    /// Ends a large batch that a crash has interrupted.
+    /// Finishes applying a large batch that a crash interrupted, if there is one.
     fn complete_large_batch(&self, form: large_batch::Form) -> Result<(), StoreError> {
         let path = self.directory.large_batch(form);
         let mut writer = self.writer.lock();
         let missing = large_batch::kept(&path)?.and_then(|(after, batch)| {
-            // Each piece has a number of its own, so the last number tells how many are there.
+            // Each chunk has its own batch number, so the last number shows how many chunks were applied.
             let applied = self.applied.load(Ordering::Acquire).checked_sub(after)?;
             Some(large_batch::pieces(batch, form).skip(usize::try_from(applied).unwrap_or(usize::MAX)))
         });
@@ -188,7 +191,8 @@ impl SledStore {
         self.failed.lock().clone().map_or(Ok(()), Err)
     }
 
-    /// Remembers a failure after which the disk's state is unknown.
+    /// Returns `result` unchanged. If it is an error, also marks the store as failed, so that all later
+    /// writes and syncs fail.
     fn fail<T>(&self, result: Result<T, StoreError>) -> Result<T, StoreError> {
         if let Err(error) = &result {
             self.failed.lock().get_or_insert_with(|| error.clone());
@@ -205,7 +209,8 @@ impl Store for SledStore {
         if let Some(found) = layout::get(&self.current.read(), tree, key)? {
             return Ok(found);
         }
-        // Pieces of a large value changed while they were read: without writers they hold still.
+        // A concurrent write changed the chunks of a large value during the read. Retry while holding the
+        // writer lock.
         let _writer = self.writer.lock();
         layout::get(&self.current.read(), tree, key)?.ok_or_else(|| layout::torn(tree))
     }
@@ -242,9 +247,11 @@ impl Store for SledStore {
 
     fn sync(&self) -> Result<(), StoreError> {
         self.check_not_failed()?;
+        // Read the batch number before syncing, because a batch that is applied concurrently may not be
+        // covered by this sync.
         let applied = self.applied.load(Ordering::Acquire);
         self.fail(self.current.read().sync())?;
-        // The first ones cover what a node writes at its start.
+        // The initial syncs cover what a node writes at startup, such as its incarnation.
         let syncs = self.syncs.fetch_add(1, Ordering::Relaxed) + 1;
         if syncs <= NOTED_SYNCS_FIRST || syncs.is_multiple_of(NOTED_SYNCS_EVERY) {
             self.fail(self.directory.note_synced(applied))?;
@@ -272,7 +279,8 @@ impl Store for SledStore {
 
 impl Drop for SledStore {
     fn drop(&mut self) {
-        // sled writes what is left when it is closed; this adds the note of it.
+        // sled flushes its remaining data when it is closed. Sync explicitly, so that the `SYNCED` file can
+        // be updated too.
         let noted = self.sync_log().and_then(|()| self.current.read().sync());
         let noted = noted.and_then(|()| self.directory.note_synced(self.applied.load(Ordering::Acquire)));
         if let Err(error) = noted {
@@ -282,8 +290,8 @@ impl Drop for SledStore {
 }
 
 impl Writer {
-    /// Keeps a copy under way like the original. The write itself does not need
-    /// the copy, so a failure only ends that.
+    /// Repeats a batch on the compaction's copy, if a compaction is in progress. The write does not depend on
+    /// the copy, so a failure only aborts the compaction.
     fn mirror(&mut self, plan: &Plan) {
         if let Some(Err(error)) = self.copying.as_ref().map(|copying| copying.mirror(plan)) {
             sojourn_base::warn!(%error, "disk compaction aborted");

@@ -1,4 +1,4 @@
-//! Takes over the log from the database, where formats 1 and 2 kept it.
+//! Migrates the log out of the database, where data formats 1 and 2 stored it.
 
 use super::super::keys::BlockKey;
 use super::super::log_files::LogFiles;
@@ -7,16 +7,18 @@ use super::database::Database;
 use super::directory::{Directory, remove_directory};
 use super::{SledStore, layout};
 
-/// Blocks that are copied or removed at once.
+/// The number of blocks to copy or remove per batch.
 const PAGE_BLOCKS: usize = 64;
 
-/// Opens the log, and copies the blocks of the database into it if that has yet to be done. The database still has
-/// them until [`SledStore::remove_old_log`]: a crash on the way leaves one complete log, and `CURRENT` says which.
+/// Opens the log files, and first copies the log blocks from the database if they have not been migrated yet.
+///
+/// The database keeps its blocks until [`SledStore::remove_migrated_blocks`] runs. After a crash, one
+/// complete log therefore remains, and `CURRENT` says which one.
 pub(super) fn open_log(directory: &Directory, database: &Database) -> Result<LogFiles, StoreError> {
     if !directory.has_log_in_database() {
         return LogFiles::open(&directory.log());
     }
-    // What an attempt before this one has left.
+    // Discard whatever an interrupted migration left behind.
     remove_directory(&directory.log())?;
     let log = LogFiles::open(&directory.log())?;
     let mut from = Vec::new();
@@ -28,7 +30,7 @@ pub(super) fn open_log(directory: &Directory, database: &Database) -> Result<Log
         for key in keys {
             match layout::get(database, Tree::Log, &key)? {
                 Some(Some(block)) => batch.put(Tree::Log, key, block),
-                // As at every start: peers hold what was in it.
+                // Peers have this block's entries, so it can be dropped, as at any other startup.
                 _ => sojourn_base::warn!("skipping a corrupt log block"),
             }
         }
@@ -40,7 +42,7 @@ pub(super) fn open_log(directory: &Directory, database: &Database) -> Result<Log
 }
 
 impl SledStore {
-    /// Removes what the database still has of a log that was taken over.
+    /// Removes the log blocks that remain in the database after the migration.
     pub(super) fn remove_old_log(&self) -> Result<(), StoreError> {
         loop {
             let keys = layout::keys(&self.current.read(), Tree::Log, &[], &BlockKey::end(), PAGE_BLOCKS)?;

@@ -37,7 +37,7 @@ fn assert_same(store: &SledStore, model: &BTreeMap<Vec<u8>, Vec<u8>>) {
     assert!(found.into_iter().eq(model.clone()), "the data differs");
 }
 
-/// Every byte in the database, counted the long way.
+/// Returns the size of the live data by scanning the whole database.
 fn count_live(store: &SledStore) -> u64 {
     let current = store.current.read();
     current
@@ -142,7 +142,7 @@ fn compaction_keeps_what_is_written_meanwhile_and_shrinks_the_disk() {
             Progress::Compacted => break,
             Progress::Idle => panic!("no compaction although {before:?}"),
         }
-        // Behind, at and ahead of the point reached; large and small.
+        // Write large and small values behind, at and ahead of the compaction's cursor.
         let number = steps * 37 % 600;
         put(&store, &mut model, number, 20);
         remove(&store, &mut model, (number + 13) % 600);
@@ -340,7 +340,7 @@ fn a_flipped_bit_on_the_disk_never_goes_unnoticed() {
     assert!(errors > 0, "no flip hit anything that matters");
 }
 
-/// A store as earlier releases left it: the log is in the database.
+/// Creates a store in the format of earlier releases, with the log in the database.
 fn old_store(directory: &Path) {
     let store = SledStore::open(directory, config()).unwrap();
     let mut batch = Batch::default();
@@ -425,14 +425,14 @@ fn a_large_batch_that_was_interrupted_is_completed() {
         );
         store.apply(version(1)).unwrap();
     }
-    // The power took a batch before it.
+    // A power loss dropped the preceding batch, so the journaled batch must be discarded.
     let lost = tempfile::tempdir().unwrap();
     store.sync().unwrap();
     copy_directory(directory.path(), lost.path());
     let after = store.applied.load(Ordering::Acquire) + 1;
     large_batch::keep(&lost.path().join(large_batch::CURRENT.file), after, &version(2)).unwrap();
     assert_eq!(versions(&SledStore::open(lost.path(), config()).unwrap()), [1].into());
-    // The removal of the file was lost with the power: what came later stays.
+    // A power loss undid the removal of an old journal file. That journal must not overwrite later writes.
     large_batch::keep(&directory.path().join("BATCH"), 1, &version(2)).unwrap();
     drop(store);
     assert_eq!(versions(&SledStore::open(directory.path(), config()).unwrap()), [1].into());
@@ -446,7 +446,7 @@ fn nothing_is_written_after_a_large_batch_that_failed_half_way() {
     for number in 0..4_000_u32 {
         batch.put(Tree::Records, number.to_be_bytes(), vec![2; 1_000]);
     }
-    // What it replaces there cannot be read.
+    // Corrupt an entry that the batch replaces, so that the batch fails partway through.
     let unreadable = [&[Tree::Records as u8][..], &2_500_u32.to_be_bytes()].concat();
     let damage = |store: &SledStore, value: Option<&[u8]>| {
         store.current.read().apply([(unreadable.as_slice(), value)]).unwrap();

@@ -1,30 +1,30 @@
-//! Counts live data, so that a compaction knows what it would save.
+//! Tracks the size of the live data, which shows how much space a compaction would reclaim.
 
 use super::layout::Plan;
 
-/// Bytes of live keys and values.
+/// A running count of the bytes in all live keys and values.
 ///
-/// After a start they are counted from the first key to the last, step by step.
-/// A write below the point reached adjusts the count; one above it will be counted.
+/// After startup, an incremental scan counts the entries in key order. A write behind the scan's cursor
+/// adjusts the count, and a write ahead of it is counted when the scan gets there.
 #[derive(Default)]
 pub(super) struct LiveBytes {
     bytes: u64,
-    /// Everything below is counted; none when everything is.
+    /// The position up to which the initial scan has counted the entries.
     counted_to: Point,
 }
 
-/// How far a pass over the keys has come.
+/// The position of an incremental scan over all keys.
 #[derive(Default)]
 pub(super) enum Point {
     #[default]
     Start,
-    /// Up to and including this key.
+    /// The scan has processed all keys up to and including this one.
     Through(Vec<u8>),
     End,
 }
 
 impl Point {
-    /// Whether the pass has dealt with a key.
+    /// Returns whether the scan has already processed `key`.
     pub(super) fn passed(&self, key: &[u8]) -> bool {
         match self {
             Self::Start => false,
@@ -33,7 +33,7 @@ impl Point {
         }
     }
 
-    /// Where the pass goes on; none at its end.
+    /// Returns the key at which the scan resumes, or `None` if the scan is complete.
     pub(super) fn next(&self) -> Option<Vec<u8>> {
         match self {
             Self::Start => Some(Vec::new()),
@@ -44,23 +44,23 @@ impl Point {
 }
 
 impl LiveBytes {
-    /// The count, once it covers everything.
+    /// Returns the size of the live data in bytes, or `None` if the initial scan has not finished.
     pub(super) fn total(&self) -> Option<u64> {
         matches!(self.counted_to, Point::End).then_some(self.bytes)
     }
 
-    /// Where to count on; none when done.
+    /// Returns the key at which the initial scan resumes, or `None` if the scan is complete.
     pub(super) fn next(&self) -> Option<Vec<u8>> {
         self.counted_to.next()
     }
 
-    /// Takes what a pass has counted.
+    /// Adds the bytes that one scan step has counted, and advances the cursor to `reached`.
     pub(super) fn counted(&mut self, bytes: u64, reached: Point) {
         self.bytes += bytes;
         self.counted_to = reached;
     }
 
-    /// Follows a batch.
+    /// Updates the count for an applied batch. Keys that the scan has not reached yet are ignored.
     pub(super) fn adjust(&mut self, plan: &Plan) {
         for (key, change) in &plan.changes {
             if self.counted_to.passed(key) {

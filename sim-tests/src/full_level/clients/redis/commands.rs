@@ -1,4 +1,4 @@
-//! Planned commands in Redis's inline syntax.
+//! Formats planned commands in Redis's inline command syntax.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -6,14 +6,14 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_128};
 
 use crate::plan::redis::{Command, Family, Key};
 
-/// Longer than any clock fault, so that no session expires.
+/// The TTL of web sessions, in seconds. It exceeds the largest clock offset, so that no session expires.
 const SESSION_TTL_S: u64 = 7 * 24 * 3_600;
 const RELEASE: &str =
     "if redis.call('GET', KEYS[1]) == ARGV[1] then return redis.call('DEL', KEYS[1]) else return 0 end";
 const TRANSFER: &str =
     "return {redis.call('GETSET', KEYS[1], ARGV[1]), redis.call('GETSET', KEYS[2], ARGV[1])}";
 
-/// A key as express-session generates it: 32 URL-safe characters after the prefix.
+/// Derives a key in the format of express-session: `sess:` followed by 32 URL-safe characters.
 pub(in crate::full_level::clients) fn express_key(label: &str) -> String {
     let mut bytes = xxh3_128(label.as_bytes()).to_le_bytes().to_vec();
     bytes.extend(xxh3_64(label.as_bytes()).to_le_bytes());
@@ -30,7 +30,7 @@ fn name(key: Key) -> String {
     }
 }
 
-/// The lines of request `id`. The reply to the last line is the request's.
+/// Returns the command lines for request `id`. The reply to the last line is the request's reply.
 pub(super) fn lines(id: usize, key: Key, command: Command) -> Vec<String> {
     let name = name(key);
     let pair = format!("{name}:a {name}:b");

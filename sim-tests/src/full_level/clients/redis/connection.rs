@@ -1,4 +1,4 @@
-//! A RESP2 connection to one node.
+//! A minimal RESP2 client for one node.
 
 use std::io;
 use std::pin::Pin;
@@ -18,15 +18,15 @@ use crate::full_level::config::{REDIS_PASSWORD, REDIS_PORT};
 use crate::full_level::node::SimNode;
 use crate::record::RedisReply;
 
-/// How long a client waits for a connection or a reply.
+/// How long a client waits for a connection, a send or a reply.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// An authenticated connection. It is unusable after an I/O error or a timeout.
+/// An authenticated Redis connection over TLS. It is unusable after an I/O error or a timeout.
 pub(in crate::full_level::clients) struct Connection(BufReader<TlsStream<SimStream>>);
 
 impl Connection {
     pub(in crate::full_level::clients) async fn open(shared: &Clients, node: &SimNode) -> Option<Self> {
-        // A node that moves keeps its Redis port.
+        // Do not follow moves, because a node that moves keeps its Redis port.
         let network =
             SimNetwork { wire: shared.wire.clone(), host: host(shared.region_name()), follows: false };
         let config = &node.config;
@@ -42,14 +42,15 @@ impl Connection {
         tokio::time::timeout(TIMEOUT, open).await.ok()?
     }
 
-    /// Runs one inline command. None if it failed.
+    /// Sends one inline command and returns its reply, or `None` after an error reply or an I/O error.
     pub(in crate::full_level::clients) async fn ask(&mut self, line: &str) -> Option<RedisReply> {
         self.send(&format!("{line}\r\n")).await.ok()?;
         self.receive().await.ok().filter(|reply| !matches!(reply, RedisReply::Failed(_)))
     }
 
-    /// Whether the node has closed an idle connection, as it does when it stops being ready.
+    /// Returns whether the node has closed this idle connection, as it does when it stops being ready.
     pub(super) fn is_closed(&mut self) -> bool {
+        // An idle connection expects no data, so any completed read means that it was closed.
         Pin::new(&mut self.0).poll_fill_buf(&mut Context::from_waker(Waker::noop())).is_ready()
     }
 
@@ -85,7 +86,7 @@ impl Connection {
                 for _ in 0..rest.parse::<usize>().map_err(io::Error::other)? {
                     items.push(Box::pin(self.reply()).await?);
                 }
-                // A transaction with a failed command has an unknown outcome as a whole.
+                // If one command of a transaction failed, the outcome of the whole transaction is unknown.
                 let failure = items.iter().find(|item| matches!(item, RedisReply::Failed(_))).cloned();
                 Ok(failure.unwrap_or(RedisReply::Array(items)))
             }

@@ -1,4 +1,4 @@
-//! The Redis clients of a region: they run the plan's steps and record every request and reply.
+//! The Redis clients of a region. They run the plan's Redis tasks, and record every request and reply.
 
 mod commands;
 mod connection;
@@ -20,10 +20,10 @@ use crate::plan::{NodeId, redis_steps};
 use crate::record::{Happening, NodeState, RedisReply, RedisRequest};
 
 const LOCK_TTL_MS: u64 = 2_500;
-/// Reads in one pipeline of the final comparison.
+/// The maximum number of reads per pipeline in the final comparison.
 const FINAL_READS_MAX: usize = 32;
 
-/// Runs the region's steps, then reads every key of the run for the final comparison.
+/// Runs the region's Redis tasks, and then reads every key of the run for the final comparison.
 pub(super) async fn run(shared: Clients) {
     let steps = redis_steps(&shared.plan);
     let keys: BTreeSet<Key> = steps.iter().flat_map(|step| keys_of(&step.task)).collect();
@@ -66,12 +66,13 @@ struct Pooled {
     connection: Connection,
     number: usize,
     node: NodeId,
-    /// The connection ends with this start of the node.
+    /// The node's start count when the connection was opened. The connection is dead once the node restarts.
     start: u32,
 }
 
 impl Pool {
-    /// A failure abandons the task and closes its connection.
+    /// Runs one task on a pooled connection. On failure, abandons the task, closes the connection and returns
+    /// `None`.
     async fn perform(self, step: Step) -> Option<()> {
         let mut pooled = self.take(step.node).await?;
         match step.task {
@@ -107,7 +108,8 @@ impl Pool {
         Some(())
     }
 
-    /// A connection to one of the region's running members, whether it is ready or not.
+    /// Returns an idle or new connection to one of the region's running members, even if that member is not
+    /// ready. `choice` selects the member.
     async fn take(&self, choice: usize) -> Option<Pooled> {
         let shared = &self.shared;
         let outsiders = shared.board.state.lock().outsiders.clone();
@@ -135,7 +137,8 @@ impl Pool {
         Some(Pooled { connection, number: state.redis_connections, node: node.id, start })
     }
 
-    /// Sends the commands together. Returns the ID and the reply of the last one, or none if any failed.
+    /// Sends the commands as one pipeline, and records each request and reply. Returns the ID and the reply
+    /// of the last command, or `None` if any command failed.
     async fn pipeline(
         &self,
         pooled: &mut Pooled,
@@ -171,7 +174,7 @@ impl Pool {
             for _ in 0..line_count {
                 if broken.is_none() {
                     match pooled.connection.receive().await {
-                        // The first error of a transaction stands for all of it.
+                        // A transaction's first error is the result of the whole transaction.
                         Ok(_) if matches!(reply, RedisReply::Failed(_)) => {}
                         Ok(next) => reply = next,
                         Err(error) => broken = Some(error),

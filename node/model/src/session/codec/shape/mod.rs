@@ -1,11 +1,11 @@
-//! What fragments have in common, apart from what is each one's own.
+//! Compresses fragments by splitting each into a reusable template, its *shape*, and its variable fields.
 //!
-//! A node's writes repeat a few shapes: the same namespace, time-outs and names,
-//! with another time, number and value. Two nodes that remember the shapes
-//! between them need to send a fragment's own part alone.
+//! A node's writes repeat a few shapes. They have the same namespace, timeouts and attribute names, and
+//! differ in their timestamps, sequence numbers and values. Once two nodes have both cached a shape, they
+//! need to send only the variable fields.
 //!
-//! Uses and attributes have shapes. Logins, counters, sets and revocations are
-//! rarer and more varied: they have none.
+//! Only touches and attribute writes have shapes. Logins, counters, sets and revocations are too rare and
+//! varied.
 
 use bytes::Bytes;
 
@@ -15,17 +15,17 @@ use super::write::Writer;
 use super::{DecodeError, EPOCH_MS, Section, head};
 use crate::session::hlc::from_wall_ms;
 
-/// The longest shape, in bytes. Fragments beyond it have none.
+/// The maximum size of a shape's constant bytes. A fragment that exceeds it has no shape.
 const LITERALS_BYTES_MAX: usize = 256;
 
-/// The most gaps in a shape. Fragments beyond it have none.
+/// The maximum number of placeholders in a shape. A fragment that exceeds it has no shape.
 const GAPS_MAX: usize = 64;
 
-/// A fragment's bytes with gaps where its own part goes.
+/// A template for encoded fragments: constant bytes, with placeholders for the fields that vary.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Shape {
     literals: Vec<u8>,
-    /// In front of which literal each one is, ascending.
+    /// The placeholders, each with the offset in `literals` at which it is inserted, sorted by offset.
     gaps: Vec<(u16, Gap)>,
 }
 
@@ -33,51 +33,51 @@ pub struct Shape {
 enum Gap {
     Created,
     LastSeen,
-    /// The number of the write itself.
+    /// The sequence number of the write.
     Seq,
-    /// The number of a write that it had seen.
+    /// A sequence number in the write's causal context.
     Seen,
     Stamp,
-    /// A value of this kind.
+    /// An attribute value, with the two-bit code of its kind.
     Value(u8),
 }
 
-/// What is a fragment's own.
+/// The fields of a fragment that fill the placeholders of its shape.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Own {
-    /// The number of its write.
+    /// The sequence number of the write.
     pub seq: u64,
-    /// The time of its write, or of its use if it writes nothing: an HLC.
+    /// The HLC timestamp of the write, or of the touch if the fragment writes no attributes.
     pub stamp: u64,
-    /// When the session was created: an HLC.
+    /// The HLC timestamp of the session's creation.
     pub created: u64,
-    /// When the session was last used, in milliseconds since the Unix epoch.
+    /// The time of the session's last touch, in milliseconds since the Unix epoch.
     pub last_seen_ms: u64,
-    /// Numbers of writes that it had seen.
+    /// The sequence numbers in the causal contexts of the attribute writes, in encoding order.
     pub seen: Vec<u64>,
-    /// The values that it writes.
+    /// The written attribute values, in encoding order.
     pub values: Vec<Bytes>,
 }
 
 impl Shape {
-    /// Whether [`Own::last_seen_ms`] means something.
+    /// Returns whether the shape has a placeholder for [`VariableFields::last_seen_ms`].
     pub fn has_last_seen(&self) -> bool {
         self.gaps.iter().any(|(_, gap)| *gap == Gap::LastSeen)
     }
 
-    /// How many writes seen it needs.
+    /// Returns the number of placeholders for causal context sequence numbers.
     pub fn seen_count(&self) -> usize {
         self.gaps.iter().filter(|(_, gap)| *gap == Gap::Seen).count()
     }
 
-    /// How many values it needs.
+    /// Returns the number of placeholders for attribute values.
     pub fn values_count(&self) -> usize {
         self.gaps.iter().filter(|(_, gap)| matches!(gap, Gap::Value(_))).count()
     }
 
-    /// The fragment of this shape with that own part.
+    /// Rebuilds an encoded fragment by filling the placeholders with `fields`.
     ///
-    /// What is missing of the own part reads as 0 or empty; what is too much is not used.
+    /// Missing fields are written as 0 or empty, and surplus fields are ignored.
     pub fn fill(&self, own: &Own) -> Bytes {
         let values_bytes: usize = own.values.iter().map(Bytes::len).sum();
         let bytes = self.literals.len() + self.gaps.len() * 8 + values_bytes;
@@ -107,9 +107,10 @@ impl Shape {
     }
 }
 
-/// Takes the fragment of the write with number `seq` apart; none if it has no shape.
+/// Splits the fragment of the write `seq` into its shape and variable fields. Returns `None` if it has no
+/// shape.
 ///
-/// A pure function of its arguments, and [`Shape::fill`] is its inverse.
+/// The result depends only on the arguments, and [`FragmentShape::fill`] reverses the split.
 pub fn split(fragment: &Bytes, seq: u64) -> Option<(Shape, Own)> {
     let mut walk = Walk {
         fragment,
@@ -123,15 +124,16 @@ pub fn split(fragment: &Bytes, seq: u64) -> Option<(Shape, Own)> {
     walk.literal_until(fragment.len());
     let Walk { shape, own, .. } = walk;
     let fits = shape.literals.len() <= LITERALS_BYTES_MAX && shape.gaps.len() <= GAPS_MAX;
-    // Whatever the bytes are, the receiver gets exactly them.
+    // Verify the round trip, so that the receiver gets exactly the same bytes even if the fragment is
+    // malformed.
     (fits && shape.fill(&own) == *fragment).then_some((shape, own))
 }
 
-/// A position in a fragment that is being taken apart.
+/// The parser state while a fragment is split into its shape and variable fields.
 struct Walk<'a> {
     fragment: &'a Bytes,
     reader: Reader<'a>,
-    /// What of the fragment is in the shape already.
+    /// The offset up to which the fragment has been added to the shape.
     done: usize,
     shape: Shape,
     own: Own,
@@ -144,13 +146,15 @@ impl<'a> Walk<'a> {
     fn head(&mut self) -> Result<(), DecodeError> {
         let flags = self.reader.byte()?;
         let (generation, _) = head::read_generation(&mut self.reader, flags)?;
-        // The epoch of a delete is unique, so its shape would only evict shapes that repeat.
+        // The epoch of a delete is unique, so its shape would never be reused and would only evict useful
+        // ones.
         if generation.horizon_number().is_none() || flags & head::REVOKED != 0 {
             return Err(SHAPELESS);
         }
         self.reader.str()?;
         Origins::read(&mut self.reader)?;
         self.own.created = self.gap(Gap::Created, |reader| reader.hlc(EPOCH_MS))?;
+        // The lifetime and the idle timeout rarely vary, so they stay in the shape.
         self.reader.varint()?;
         self.reader.varint()?;
         Ok(())
@@ -174,7 +178,7 @@ impl<'a> Walk<'a> {
         self.reader.finish()
     }
 
-    /// The only write of a register.
+    /// Splits an attribute's register, which must contain only the fragment's own write.
     fn write(&mut self) -> Result<(), DecodeError> {
         let head = self.reader.varint()?;
         let seq = self.gap(Gap::Seq, Reader::varint)?;
@@ -191,6 +195,7 @@ impl<'a> Walk<'a> {
         }
         let created_ms = self.own.created >> 16;
         let stamp = self.gap(Gap::Stamp, |reader| reader.hlc(created_ms))?;
+        // The variable fields include only one timestamp, so all attribute writes must share it.
         if self.has_stamp && self.own.stamp != stamp {
             return Err(SHAPELESS);
         }
@@ -202,7 +207,7 @@ impl<'a> Walk<'a> {
     fn value(&mut self) -> Result<(), DecodeError> {
         let from = self.reader.position();
         let head = self.reader.usize()?;
-        // 0 is a removal and stays in the shape.
+        // 0 encodes a removal, which has no value and stays in the shape.
         if head != 0 {
             let value = self.reader.shared(head >> 2)?;
             self.put_gap(from, Gap::Value(head as u8 & 3))?;

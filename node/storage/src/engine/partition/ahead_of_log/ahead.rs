@@ -1,5 +1,5 @@
-//! PURE. Log entries that a record holds before they arrive: how long they are awaited, and which
-//! never came.
+//! Tracks the deadlines of log entries whose writes a record already contains, and remembers the entries that
+//! never arrived. This module is pure: it uses no clock, randomness or I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,19 +9,19 @@ use sojourn_model::session::{Origin, VersionVector};
 
 use super::{WAIT_MAX, beyond};
 
-/// The writes that a record holds ahead of the log, or that any of the records of a transfer may
-/// hold.
+/// The writes whose log entries are still awaited, either for one record or for all records of a transfer.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Ahead {
-    /// Writes that are in the record for certain. Those that the partition held already when they
-    /// were noted are left out.
+    /// The writes that the record definitely contains. It omits those that the partition had already received
+    /// at the time of the merge.
     pub(super) whole: VersionVector,
     seen: BTreeMap<Origin, Awaited>,
 }
 
-/// The highest write of one origin that may be in the record. The time to wait begins again only
-/// when a higher one is seen. Otherwise a write that was lost together with its writer would be
-/// awaited for as long as any peer names it.
+/// The highest write from one origin that a record may contain, and the deadline for its log entry.
+///
+/// The deadline is extended only when a higher write is seen. Otherwise, a write that was lost with its
+/// origin would be awaited for as long as any peer reports it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Awaited {
     seq: u64,
@@ -29,8 +29,8 @@ struct Awaited {
 }
 
 impl Ahead {
-    /// What a checkpoint has kept. The time to wait begins with [`Self::wait_anew`]: nobody knows
-    /// how much of it had passed before the restart.
+    /// Restores the state that a checkpoint saved. Deadlines are not persisted, so the caller must set them
+    /// with [`Self::reset_deadlines`].
     pub(super) fn kept(whole: VersionVector, seen: VersionVector) -> Self {
         let awaited = |(origin, seq)| (origin, Awaited { seq, until: Duration::ZERO });
         Self { whole, seen: seen.dots.into_iter().map(awaited).collect() }
@@ -40,7 +40,8 @@ impl Ahead {
         self.seen.values_mut().for_each(|awaited| awaited.until = now + WAIT_MAX);
     }
 
-    /// Adds writes that the partition does not hold.
+    /// Starts waiting for the writes in `ahead`, and adds the part of `confirmed` that the partition has not
+    /// received.
     pub(super) fn extend(
         &mut self,
         whole: &VersionVector,
@@ -57,8 +58,8 @@ impl Ahead {
         }
     }
 
-    /// Drops writes whose entries have arrived, and those that were awaited for too long. False if
-    /// nothing is left.
+    /// Drops the writes whose entries have arrived or have timed out, and adds the timed-out ones to
+    /// `abandoned`. Returns whether any writes remain.
     pub(super) fn expire(&mut self, held: &VersionVector, now: Duration, given_up: &mut GivenUp) -> bool {
         self.seen.retain(|origin, awaited| {
             let is_ahead = held.get(origin) < awaited.seq;
@@ -70,23 +71,26 @@ impl Ahead {
         !self.seen.is_empty()
     }
 
-    /// The writes that are still awaited.
+    /// Returns the writes whose entries have neither arrived nor timed out.
     pub(super) fn awaited(&self, held: &VersionVector, now: Duration) -> VersionVector {
         let ahead = self.seen.iter().filter(|(origin, it)| held.get(origin) < it.seq && now < it.until);
         VersionVector { dots: ahead.map(|(origin, awaited)| (*origin, awaited.seq)).collect() }
     }
 
-    /// When the last of the writes is given up.
+    /// Returns the latest deadline of any awaited write.
     pub(super) fn until(&self) -> Duration {
         self.seen.values().map(|awaited| awaited.until).max().unwrap_or_default()
     }
 }
 
-/// Origins of which a given-up write is remembered. The lowest origin is forgotten first.
+/// The maximum number of origins for which an abandoned write is remembered. At the limit, the lowest origin
+/// is dropped.
 const ORIGINS_MAX: usize = 1_024;
 
-/// Writes of a partition that were awaited in vain. When more of an origin arrives, its write is no
-/// longer given up: the origin, or the node that passes its entries on, was only slow.
+/// The writes whose log entries did not arrive before their deadlines.
+///
+/// A write can be awaited again once more entries from its origin arrive, because the origin or its relay was
+/// only slow.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct GivenUp {
     by_origin: BTreeMap<Origin, InVain>,
@@ -94,14 +98,16 @@ pub(super) struct GivenUp {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct InVain {
-    /// The highest write that was given up.
+    /// The highest sequence number that timed out.
     seq: u64,
-    /// The highest write that the partition held then.
+    /// The sequence number up to which the partition had received the origin's entries at the time of the
+    /// timeout.
     held: u64,
 }
 
 impl GivenUp {
     fn add(&mut self, origin: Origin, seq: u64, held: &VersionVector) {
+        // Drop the origins that have made progress since their writes were abandoned.
         self.by_origin.retain(|origin, in_vain| in_vain.held == held.get(origin));
         let in_vain = self.by_origin.entry(origin).or_default();
         *in_vain = InVain { seq: in_vain.seq.max(seq), held: held.get(&origin) };
@@ -110,7 +116,7 @@ impl GivenUp {
         }
     }
 
-    /// The writes in `seen` that the partition does not hold, without those that were given up.
+    /// Returns the writes in `seen` that the partition has neither received nor abandoned.
     pub(super) fn may_come(&self, seen: &VersionVector, held: &VersionVector) -> VersionVector {
         let mut ahead = beyond(seen, held);
         ahead.dots.retain(|origin, seq| {

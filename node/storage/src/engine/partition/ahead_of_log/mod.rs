@@ -1,10 +1,12 @@
-//! PURE. Writes that records contain before their log entries arrive.
+//! Tracks writes that records contain before the corresponding log entries have arrived.
 //!
-//! A quorum read, a fetch of a partial record, or a transfer merges a peer's state into a record.
-//! That state may contain writes whose log entries have not arrived here, so the partition's
-//! version vector does not name them. A reader of the record has seen these writes all the same. So
-//! the causal token that it gets must name them: otherwise its next read, in another region, could
-//! go back behind them. Checkpoints store this beside the records, so a restart does not forget it.
+//! A quorum read, a fetch of a partial record or a transfer merges a peer's state into a record. That state
+//! may contain writes that the partition's version vector does not cover yet. A reader of the record still
+//! sees those writes, so its causal token must include them. Otherwise, its next read in another region could
+//! return older data.
+//!
+//! Checkpoints persist this information with the records, so it survives a restart. This module is pure: it
+//! uses no clock, randomness or I/O.
 
 mod ahead;
 
@@ -18,29 +20,30 @@ use sojourn_model::session::{Key, VersionVector};
 use crate::engine::codec::{Malformed, Reader, put_number, put_vector};
 use ahead::{Ahead, GivenUp};
 
-/// Records that are remembered for a partition. The one whose wait ends first is forgotten first.
+/// The maximum number of tracked records per partition. At the limit, the record with the earliest deadline
+/// is dropped.
 const RECORDS_MAX: usize = 1_024;
 
-/// How long an entry is awaited, from when it was first seen in a record or from the start. An
-/// entry that was lost together with its writer never arrives, and tokens that name it would wait
-/// for ever.
+/// How long to wait for a log entry, from the time its write was first seen in a record or from startup. An
+/// entry that was lost with its origin never arrives, and causal tokens that include it would otherwise block
+/// forever.
 const WAIT_MAX: Duration = Duration::from_secs(600);
 
-/// The writes that records of a partition hold ahead of its version vector.
+/// The writes that a partition's records contain, but that its version vector does not cover yet.
 ///
-/// In all methods `held` is the partition's version vector.
+/// In all methods, `received` is the partition's version vector.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::engine) struct AheadOfLog {
     records: BTreeMap<Key, Ahead>,
-    /// Writes that may be in any record, since some records have come by a transfer that has not
-    /// ended.
+    /// The writes that any record may contain, because a transfer has merged some records but has not
+    /// finished.
     transfer: Option<Ahead>,
     given_up: GivenUp,
 }
 
 impl AheadOfLog {
-    /// Notes that a record was merged with a state that contains all its writes that `whole` names,
-    /// and no write that `seen` does not name.
+    /// Records that a peer's state was merged into the record at `key`. The state contains all of the
+    /// record's writes that `confirmed` covers, and no writes beyond `seen`.
     pub(super) fn note(
         &mut self,
         key: Key,
@@ -62,7 +65,7 @@ impl AheadOfLog {
         self.records.entry(key).or_default().extend(whole, &ahead, held, now);
     }
 
-    /// Notes that records are about to be merged which contain no write that `seen` does not name.
+    /// Records that a transfer is about to merge records that contain no writes beyond `seen`.
     pub(super) fn note_transfer(&mut self, seen: &VersionVector, held: &VersionVector, now: Duration) {
         self.expire_transfer(held, now);
         let ahead = self.given_up.may_come(seen, held);
@@ -82,7 +85,7 @@ impl AheadOfLog {
         }
     }
 
-    /// Drops writes whose entries have arrived, and those that were awaited for too long.
+    /// Stops tracking the writes whose entries have arrived or have timed out.
     fn expire_all(&mut self, held: &VersionVector, now: Duration) {
         self.expire_transfer(held, now);
         self.records.retain(|_, ahead| ahead.expire(held, now, &mut self.given_up));
@@ -92,7 +95,7 @@ impl AheadOfLog {
         self.transfer.take_if(|ahead| !ahead.expire(held, now, &mut self.given_up));
     }
 
-    /// As [`Self::expire_all`], for one record.
+    /// Does the work of [`Self::expire_all`] for the transfer and for the record at `key` only.
     fn expire(&mut self, key: &Key, held: &VersionVector, now: Duration) {
         self.expire_transfer(held, now);
         let ahead = self.records.get_mut(key);
@@ -101,7 +104,7 @@ impl AheadOfLog {
         }
     }
 
-    /// Adds to `seen` the writes that a reader of this record may have seen beyond `held`.
+    /// Adds to `seen` the writes beyond `received` that a reader of this record may have seen.
     pub(super) fn extend(
         &mut self,
         key: &Key,
@@ -109,6 +112,7 @@ impl AheadOfLog {
         held: &VersionVector,
         now: impl FnOnce() -> Duration,
     ) {
+        // Fast path: usually nothing is ahead of the log, and the clock does not have to be read.
         if self.transfer.is_none() && !self.records.contains_key(key) {
             return;
         }
@@ -118,41 +122,43 @@ impl AheadOfLog {
         ahead.for_each(|ahead| seen.merge(ahead.awaited(held, now)));
     }
 
-    /// As [`Self::extend`], for a reader of all records.
+    /// Adds to `seen` the writes beyond `received` that any record may contain.
     pub(super) fn extend_all(&self, seen: &mut VersionVector, held: &VersionVector, now: Duration) {
         let ahead = self.transfer.iter().chain(self.records.values());
         ahead.for_each(|ahead| seen.merge(ahead.awaited(held, now)));
     }
 
-    /// The writes in `wanted` that a record may lack unless the partition has received them. None
-    /// if nothing is noted of the record.
+    /// Returns the part of `required` that merged states are not known to have brought into the record. The
+    /// partition's version vector must cover that part instead. Returns `None` if the record is not tracked.
     pub(super) fn lacked(&self, key: &Key, wanted: &VersionVector) -> Option<VersionVector> {
         let ahead = self.records.get(key)?;
         let lacked = wanted.dots.iter().filter(|(origin, seq)| ahead.whole.get(origin) < **seq);
         Some(VersionVector { dots: lacked.map(|(origin, seq)| (*origin, *seq)).collect() })
     }
 
-    /// Forgets a record that was removed.
+    /// Stops tracking a record that was removed.
     pub(super) fn forget(&mut self, key: &Key) {
         self.records.remove(key);
     }
 
-    /// Notes that the disk has lost a record. Nothing is in it for certain any more, but its
-    /// earlier readers have still seen what was.
+    /// Clears the confirmed writes of a record that was lost on disk. Its awaited writes are kept, because
+    /// earlier readers may have seen them.
     pub(super) fn lose(&mut self, key: &Key) {
         if let Some(ahead) = self.records.get_mut(key) {
             ahead.whole = VersionVector::new();
         }
     }
 
-    /// After a start: gives all entries that are still awaited the full time again.
+    /// Restarts the timeout of every awaited entry. Call this at startup.
     pub(in crate::engine) fn wait_anew(&mut self, now: Duration) {
         self.transfer.iter_mut().chain(self.records.values_mut()).for_each(|ahead| ahead.wait_anew(now));
     }
 
-    /// Encodes what is still awaited: 1 and the writes of a transfer, or 0; the number of records;
-    /// for each record its key and two vectors, the writes that are in it for certain and those
-    /// that may be.
+    /// Encodes the writes that are still awaited.
+    ///
+    /// The encoding starts with 1 and the transfer's writes, or with 0 if there are none. The record count
+    /// follows. Each record has its key, a vector of the writes that it definitely contains, and a vector of
+    /// those that it may contain.
     pub(super) fn encode(&self, held: &VersionVector, now: Duration, out: &mut Vec<u8>) {
         let awaited = |ahead: &Ahead| Some(ahead.awaited(held, now)).filter(|seen| !seen.dots.is_empty());
         let transfer = self.transfer.as_ref().and_then(awaited);
@@ -168,10 +174,10 @@ impl AheadOfLog {
         }
     }
 
-    /// Decodes what [`Self::encode`] wrote.
+    /// Decodes the output of [`Self::encode`].
     ///
     /// # Errors
-    /// [`Malformed`] if it cannot have written these bytes.
+    /// Returns [`Malformed`] if the input is not a valid encoding.
     pub(super) fn decode(reader: &mut Reader) -> Result<Self, Malformed> {
         let mut ahead_of_log = Self::default();
         if reader.byte()? != 0 {
@@ -186,7 +192,7 @@ impl AheadOfLog {
     }
 }
 
-/// The part of a vector that `held` does not name.
+/// Returns the entries of `vector` that `received` does not cover.
 fn beyond(vector: &VersionVector, held: &VersionVector) -> VersionVector {
     let beyond = vector.dots.iter().filter(|(origin, seq)| held.get(origin) < **seq);
     VersionVector { dots: beyond.map(|(origin, seq)| (*origin, *seq)).collect() }

@@ -1,9 +1,10 @@
-//! PURE. Which log entries a partition has received, by origin.
+//! Tracks which log entries a partition has received from each origin.
 //!
-//! The contiguous part is the version vector that peers see. An entry that arrives before an
-//! earlier one of its origin is kept in ranges until the gap before it is filled. So entries may
-//! arrive in any order, repeatedly, and with others missing. A gap that nobody can fill, since the
-//! only node that had the entries is lost, is skipped once all peers have confirmed that.
+//! The contiguous prefix is the version vector that peers see. An out-of-order entry is tracked separately
+//! until the gap before it is filled. Entries can therefore be reordered, duplicated or missing. If the only
+//! node that had a gap's entries is lost, the gap is skipped once all peers confirm that they cannot fill it.
+//!
+//! This module is pure: it uses no clock, randomness or I/O.
 
 mod retire;
 
@@ -14,57 +15,59 @@ use sojourn_model::session::{Dot, Origin, Retired, VersionVector};
 use super::ranges::Ranges;
 use crate::engine::codec::{Malformed, Reader, put_number, put_origin, put_vector};
 
-/// Ranges beyond a gap that are kept for a partition. Entries that would need more are left to
-/// gossip.
+/// The maximum number of out-of-order ranges per partition. Entries that would need more ranges are dropped,
+/// and gossip delivers them later.
 const RANGES_MAX: usize = 65_536;
 
-/// Refused dots that are remembered for a partition; the lowest are forgotten first.
+/// The maximum number of rejected dots that are remembered per partition. At the limit, the lowest dot is
+/// dropped.
 const REFUSED_MAX: usize = 1_024;
 
-/// Skipped ranges that are remembered for a partition.
+/// The maximum number of skipped ranges that are remembered per partition.
 const SKIPPED_MAX: usize = 1_024;
 
-/// How long the advertised vector stops before a refused entry, in milliseconds, so that a peer
-/// with an intact copy sends it. After that the vector goes on: an entry that its origin itself has
-/// damaged would be requested for ever.
+/// How long the advertised vector excludes a rejected entry, so that a peer with an intact copy resends it,
+/// in milliseconds. The time is limited because an entry that was corrupted at its origin would otherwise be
+/// requested forever.
 const REFUSED_ADVERTISED_MS: u64 = 20_000;
 
 /// The outcome of adding a dot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::engine) enum Added {
-    /// It was not held before.
+    /// The dot was added for the first time.
     New,
-    /// It was held already.
+    /// The dot had already been received.
     Known,
-    /// There are too many ranges beyond gaps already; it is not held.
+    /// The dot was not added, because there are too many out-of-order ranges.
     Refused,
 }
 
-/// The dots that a partition has received.
+/// The set of dots that a partition has received, including gaps and rejected entries.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::engine) struct Vectors {
     contiguous: VersionVector,
-    /// Held beyond a gap.
+    /// The dots that were received after a gap.
     early: Ranges,
-    /// Counted in `contiguous`, but held by nobody.
+    /// The dots that count toward `contiguous`, although no replica has their entries.
     skipped: Ranges,
-    /// Counted in `contiguous` or `early`, but refused and so not held. With the time of the
-    /// refusal, in milliseconds since the Unix epoch; 0 if that was before the start.
+    /// The dots that count toward `contiguous` or `out_of_order`, although their entries were rejected. Each
+    /// maps to the time of its rejection in milliseconds since the Unix epoch, or to 0 right after decoding.
     refused: BTreeMap<Dot, u64>,
-    /// Origins that are in none of the above, because every replica has all their entries.
+    /// The origins that are no longer tracked individually, because every replica has all of their entries.
     retired: Retired,
-    /// The last sequence numbers of the most recently retired origins; see `retire`.
+    /// The last sequence numbers of the most recently retired origins (see `retire`).
     last_seqs: VersionVector,
 }
 
 impl Vectors {
-    /// For each origin the number up to which every entry was received, refused or skipped.
+    /// Returns, for each origin, the sequence number up to which every entry was received, rejected or
+    /// skipped.
     pub(in crate::engine) fn contiguous(&self) -> &VersionVector {
         &self.contiguous
     }
 
-    /// The version vector for peers: as [`Self::contiguous`], but it stops before entries that were
-    /// refused a short while ago, so that peers send them again.
+    /// Returns the version vector to send to peers. It equals [`Self::contiguous`], except that it stops
+    /// before recently rejected entries so that peers resend them.
     pub(in crate::engine) fn advertised(&self, now_ms: u64) -> VersionVector {
         let mut advertised = self.contiguous.clone();
         for dot in self.recently_refused(now_ms) {
@@ -77,20 +80,21 @@ impl Vectors {
         advertised
     }
 
-    /// True if everything was received that `wanted` names, with no refused entry among it that
-    /// peers may still send again.
+    /// Returns whether all writes in `required` were received. A recently rejected entry counts as missing,
+    /// because a peer may still resend it.
     pub(super) fn covers(&self, wanted: &VersionVector, now_ms: u64) -> bool {
         self.missing(&self.contiguous, wanted).next().is_none()
             && self.recently_refused(now_ms).all(|dot| dot.seq > wanted.get(&dot.origin))
     }
 
-    /// How many of the entries that `wanted` names are not in [`Self::advertised`].
+    /// Returns the number of entries in `required` that [`Self::advertised`] does not cover.
     pub(in crate::engine) fn lacking(&self, wanted: &VersionVector, now_ms: impl FnOnce() -> u64) -> u64 {
         let advertised = (!self.refused.is_empty()).then(|| self.advertised(now_ms()));
         self.missing(advertised.as_ref().unwrap_or(&self.contiguous), wanted).fold(0, u64::saturating_add)
     }
 
-    /// For each origin of which `held` lacks something, how many entries.
+    /// Returns the number of missing entries for each unretired origin for which `received` is behind
+    /// `required`.
     fn missing(&self, held: &VersionVector, wanted: &VersionVector) -> impl Iterator<Item = u64> {
         let behind = wanted.dots.iter().filter(|(origin, seq)| held.get(origin) < **seq);
         behind
@@ -98,38 +102,40 @@ impl Vectors {
             .map(|(origin, seq)| seq - held.get(origin))
     }
 
-    /// Entries in the contiguous part that were refused a short while ago.
+    /// Returns the dots in the contiguous prefix that were rejected within `REJECTED_RESEND_WINDOW_MS`.
     fn recently_refused(&self, now_ms: u64) -> impl Iterator<Item = &Dot> {
         let recent =
             self.refused.iter().filter(move |(_, since_ms)| now_ms < **since_ms + REFUSED_ADVERTISED_MS);
         recent.map(|(dot, _)| dot).filter(|dot| dot.seq <= self.contiguous.get(&dot.origin))
     }
 
-    /// The highest number received of each origin, whether or not there is a gap before it. A
-    /// reader of this replica may have seen all of these writes, so its causal token must name
-    /// them.
+    /// Returns the highest sequence number received from each origin, ignoring gaps. A reader of this replica
+    /// may have seen any of these writes, so its causal token must include them.
     pub(in crate::engine) fn seen(&self) -> VersionVector {
         let mut seen = self.contiguous.clone();
         seen.dots.extend(self.early.highest());
         seen
     }
 
+    /// Returns whether the entry for `dot` was received, and was neither rejected nor skipped.
     pub(in crate::engine) fn contains(&self, dot: Dot) -> bool {
         self.is_counted(dot) && !self.refused.contains_key(&dot) && !self.skipped.contains(dot)
     }
 
+    /// Returns whether `dot` was received, rejected or skipped, or belongs to a retired origin.
     fn is_counted(&self, dot: Dot) -> bool {
         dot.seq <= self.contiguous.get(&dot.origin)
             || self.early.contains(dot)
             || self.retired.contains(dot.origin)
     }
 
-    /// True if dots are counted that are not held, as far as that is remembered.
+    /// Returns whether any rejected or skipped dots are still remembered.
     pub(in crate::engine) fn lacks_some(&self) -> bool {
         !self.refused.is_empty() || self.skipped.count() > 0
     }
 
-    /// The first number of an origin that is held and not below `seq`.
+    /// Returns the lowest sequence number of `origin`, starting at `seq`, whose entry was received and not
+    /// rejected.
     pub(in crate::engine) fn next_held(&self, origin: Origin, mut seq: u64) -> Option<u64> {
         loop {
             if seq > self.contiguous.get(&origin) {
@@ -144,12 +150,12 @@ impl Vectors {
         }
     }
 
-    /// The first gap of each origin, with its first and last number.
+    /// Returns the first gap of each origin as `(origin, first, last)`.
     pub(in crate::engine) fn gaps(&self) -> impl Iterator<Item = (Origin, u64, u64)> {
         self.early.lowest().map(|(origin, first, _)| (origin, self.contiguous.get(&origin) + 1, first - 1))
     }
 
-    /// True if [`Self::add`] would not refuse this dot.
+    /// Returns whether `dot` is valid and [`Self::add`] has the capacity to track it.
     pub(in crate::engine) fn has_room_for(&self, dot: Dot) -> bool {
         dot.seq > 0
             && (self.early.count() < RANGES_MAX
@@ -157,6 +163,7 @@ impl Vectors {
     }
 
     pub(in crate::engine) fn add(&mut self, dot: Dot) -> Added {
+        // A rejected or skipped dot already counts toward the vector, but its entry is new to this replica.
         if self.refused.remove(&dot).is_some() || self.skipped.remove(dot) {
             return Added::New;
         }
@@ -175,7 +182,8 @@ impl Vectors {
         Added::New
     }
 
-    /// Counts a dot whose entry was refused, so that it leaves no gap, without holding it.
+    /// Marks the entry for `dot` as rejected. The dot still counts toward the version vector, so it leaves no
+    /// gap.
     pub(in crate::engine) fn refuse(&mut self, dot: Dot, now_ms: u64) {
         if self.add(dot) == Added::New {
             self.refused.insert(dot, now_ms);
@@ -185,8 +193,8 @@ impl Vectors {
         }
     }
 
-    /// Skips a gap that no peer can fill. Entries of it that arrive all the same are taken. False
-    /// if the gap is not the first one of its origin, or has changed meanwhile.
+    /// Skips a gap that no peer can fill. Its entries are still accepted if they arrive later. Returns false
+    /// if `gap` is not its origin's first gap, or has changed in the meantime.
     pub(in crate::engine) fn skip(&mut self, gap: (Origin, u64, u64)) -> bool {
         if !self.gaps().any(|open| open == gap) {
             return false;
@@ -201,17 +209,17 @@ impl Vectors {
         true
     }
 
-    /// After a start: stops the advertised vector before refused entries for the full time again.
-    /// Nobody knows for how long it had done so before.
+    /// Restarts the resend window of every rejected entry. Call this at startup, because the rejection times
+    /// are not persisted.
     pub(in crate::engine) fn advertise_refused_again(&mut self, now_ms: u64) {
         self.refused.values_mut().for_each(|since_ms| *since_ms = now_ms);
     }
 
-    /// Counts everything that a full transfer from a peer has brought.
+    /// Marks all writes in `other` as received, after a completed transfer from a peer.
     pub(in crate::engine) fn join(&mut self, other: &VersionVector) {
         self.refused.retain(|dot, _| dot.seq > other.get(&dot.origin));
         for (origin, seq) in &other.dots {
-            // The count of retired entries follows from the floors, which `retire` takes separately.
+            // The count of retired entries is derived from the floors, which `retire` receives separately.
             if *origin == Origin::RETIRED || self.retired.contains(*origin) {
                 continue;
             }
@@ -223,7 +231,7 @@ impl Vectors {
         }
     }
 
-    /// Moves ranges into the contiguous part once it has reached them.
+    /// Extends the contiguous prefix of `origin` with the out-of-order ranges that it has reached.
     fn absorb(&mut self, origin: Origin) {
         let reached = self.contiguous.get(&origin);
         let held = self.early.absorb(origin, reached);

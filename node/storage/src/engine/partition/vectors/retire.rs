@@ -1,11 +1,12 @@
-//! PURE. Removes retired origins from a partition's vectors; see `session/retired.rs`.
+//! Removes retired origins from a partition's version vectors (see `session/retired.rs`). This module is
+//! pure: it uses no clock, randomness or I/O.
 
 use sojourn_model::session::{Origin, Retired, VersionVector};
 
 use super::Vectors;
 use crate::engine::codec::{Malformed, Reader, put_vector};
 
-/// Retired origins whose last sequence number is remembered, where that is needed at all.
+/// The maximum number of retired origins whose last sequence numbers are remembered.
 const LAST_SEQS_MAX: usize = 512;
 
 impl Vectors {
@@ -13,9 +14,10 @@ impl Vectors {
         &self.retired
     }
 
-    /// Retires origins, and returns whether anything has changed. The records must contain all their writes.
+    /// Retires the origins that `floors` covers, and returns whether anything changed. The records must
+    /// already contain all writes from those origins.
     ///
-    /// With `keeps_last_seqs`, [`Self::normalize`] can still tell a write that was lost from one that was retired.
+    /// With `keeps_last_seqs`, [`Self::normalize`] can still distinguish a lost write from a retired one.
     pub(in crate::engine) fn retire(&mut self, floors: &Retired, keeps_last_seqs: bool) -> bool {
         let before = self.retired.clone();
         let is_exact = before.agrees(&self.contiguous, floors);
@@ -26,12 +28,15 @@ impl Vectors {
         for (origin, _) in self.seen().dots.into_iter().filter(|(origin, _)| self.retired.contains(*origin)) {
             self.early.remove_up_to(origin, u64::MAX);
             self.skipped.remove_up_to(origin, u64::MAX);
+            // This replica's last sequence number is reliable only if it has exactly the entries that are
+            // being retired.
             if let Some(last) = self.contiguous.dots.remove(&origin).filter(|_| keeps_last_seqs && is_exact) {
                 self.last_seqs.dots.insert(origin, last);
             }
         }
         while self.last_seqs.dots.len() > LAST_SEQS_MAX {
-            // Incarnations grow by about the same step on every node, so the lowest is among the oldest.
+            // Incarnations grow by about the same step on every node, so the lowest incarnation is among the
+            // oldest.
             let oldest = self.last_seqs.dots.keys().copied().min_by_key(|origin| origin.incarnation);
             oldest.and_then(|oldest| self.last_seqs.dots.remove(&oldest));
         }
@@ -40,8 +45,9 @@ impl Vectors {
         true
     }
 
-    /// Replaces the retired origins of a vector by [`Origin::RETIRED`], so that it can be compared with other replicas'.
-    /// With `only_known`, a write stays unless it is known to be among the retired ones.
+    /// Replaces the retired origins in `vector` with [`Origin::RETIRED`], so that it can be compared with
+    /// other replicas' vectors. With `only_known`, an origin is replaced only if its write is known to be
+    /// among the retired entries.
     pub(in crate::engine) fn normalize(&self, vector: &mut VersionVector, only_known: bool) {
         let before = vector.dots.len();
         vector.dots.retain(|origin, seq| {
